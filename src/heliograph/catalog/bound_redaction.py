@@ -114,9 +114,21 @@ class BoundRules:
         withheld = self.withheld(fields, exported=exported)
         if url_fields := self.url_fields(fields):
             fields = redact_url_fields(fields, url_fields)
-        fields = mask_nested_keys(fields, self.unexported if exported else self._sensitive)
+        fields = self.mask_nested(fields, exported=exported)
         if withheld:
             return {name: value for name, value in fields.items() if name not in withheld}
+        return fields
+
+    def mask_nested(
+        self, fields: _Fields, keys: Iterable[str] = (), *, exported: bool, messages: bool = True
+    ) -> _Fields:
+        """Mask the withheld names and `keys` inside the fields, which converts those to `plain`."""
+        if names := (self.unexported if exported else self._sensitive).union(keys):
+            for name, value in fields.items():
+                if issubclass(type(value), (Mapping, list, tuple, Ok, Error)):
+                    simplified = plain(value, messages=messages)
+                    if (masked := mask_keys(simplified, names)) != simplified:
+                        fields = {**fields, name: masked}
         return fields
 
     def masked(self, fields: _Fields) -> _Fields:
@@ -182,17 +194,6 @@ def is_masked_binding(name: str, value: object, fields: _Fields) -> bool:
     if masked is fields[name] or type(value) is not type(masked):
         return False
     return bool(value == masked)
-
-
-def mask_nested_keys(fields: _Fields, names: frozenset[str], *, messages: bool = True) -> _Fields:
-    """Mask these keys inside the fields' values, converting only the affected ones with `plain`."""
-    if names:
-        for key, value in fields.items():
-            if issubclass(type(value), (Mapping, list, tuple, Ok, Error)):
-                simplified = plain(value, messages=messages)
-                if (masked := mask_keys(simplified, names)) != simplified:
-                    fields = {**fields, key: masked}
-    return fields
 
 
 def redact_url_fields(values: _Fields, url_fields: Sequence[tuple[str, str]]) -> _Fields:
