@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import logging
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from copy import copy
@@ -23,13 +22,12 @@ from heliograph.catalog.redaction import (
     redact_text,
 )
 from heliograph.catalog.sensitive_names import sensitive_log_fields
+from heliograph.otel.recording.sensitive_values import escaped_forms, replace_text
 from heliograph.plain import DICT_TYPES
 
 if TYPE_CHECKING:
     from heliograph.otel.recording.sdk_names import LogRecord
 
-# A shorter value is only masked as a whole word, because it would match parts of unrelated ones.
-_MIN_SUBSTRING_LENGTH: Final = 4
 # Deeper containers are only redacted as text.
 _MAX_DEPTH: Final = 4
 
@@ -42,12 +40,14 @@ class HandlerOutput(NamedTuple):
         emitted: The result, or None if `stock_handler` emits to a provider other than heliograph's.
         bound_names: The record's attributes that are bound fields.
         stock_handler: The handler, unless it may change the body after formatting it.
+        sensitive: The result of `sensitive_texts` in the thread that logged the record.
     """
 
     record: logging.LogRecord
     emitted: LogRecord | None
     bound_names: Sequence[str] = ()
     stock_handler: logging.Handler | None = None
+    sensitive: Sequence[str] = ()
 
     def redacted_body(self, extra: Mapping[str, Any]) -> Any:
         """Return the handler's body, without the hidden values of the record's fields.
@@ -72,7 +72,7 @@ class HandlerOutput(NamedTuple):
             body = _mask_rendered_message(record, body)
             replacements = dict(_find_replacements([extra, logged]))
             for text in sorted(replacements, key=len, reverse=True):  # one may contain another
-                body = _replace(body, text, replacements[text])
+                body = replace_text(body, text, replacements[text])
         return body
 
 
@@ -101,7 +101,7 @@ def _mask_rendered_message(record: logging.LogRecord, body: str) -> str:
     masked = _mask_text(record.msg)
     if masked == record.msg:
         return body
-    for form, masked_form in zip(_escaped_forms(record.msg), _escaped_forms(masked), strict=True):
+    for form, masked_form in zip(escaped_forms(record.msg), escaped_forms(masked), strict=True):
         if form in body:
             return body.replace(form, masked_form)
     return _mask_text(body)  # the handler has changed it
@@ -146,21 +146,10 @@ def _find_replacements(
         for text in [value] if isinstance(value, str) else _printed_forms(value):
             redacted = REDACTED if hidden else redact_text(text)
             if text and redacted != text:
-                yield from zip(_escaped_forms(text), _escaped_forms(redacted), strict=True)
+                yield from zip(escaped_forms(text), escaped_forms(redacted), strict=True)
 
 
 def _printed_forms(value: object) -> Iterator[str]:
     for convert in (str, repr):
         with suppress(Exception):  # a formatter can't have printed this form either
             yield convert(value)
-
-
-def _escaped_forms(text: str) -> list[str]:
-    quoted = [repr(text), ascii(text), json.dumps(text), json.dumps(text, ensure_ascii=False)]
-    return [text, *[form[1:-1] for form in quoted]]
-
-
-def _replace(body: str, text: str, replacement: str) -> str:
-    if len(text) >= _MIN_SUBSTRING_LENGTH:
-        return body.replace(text, replacement)
-    return re.sub(rf"(?<![^\W_]){re.escape(text)}(?![^\W_])", lambda _: replacement, body)

@@ -1,0 +1,165 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Mask the values of sensitive fields in the text of an exception that repeats them.
+
+The values are remembered with the exception, because it goes on to fail the outer spans, and is
+then logged. Nothing is recorded until an operation fails, and the exception is never modified.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import sys
+import weakref
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from traceback import StackSummary
+from typing import Any, Final
+
+from heliograph import Error
+from heliograph._core.context import bound
+from heliograph._core.policy import record
+from heliograph._util.lazy_patterns import lazy_pattern
+from heliograph.catalog.bound_redaction import shared_redactor
+from heliograph.catalog.redaction import REDACTED
+from heliograph.plain import Limits, plain
+
+_MAX_EXCEPTIONS: Final = 10_000
+_MAX_CHARACTERS: Final = 4096  # of one exception's values; beyond that, all its lines are masked
+_MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, only frames remain
+_LIMITS: Final = Limits(items=1024, text=_MAX_CHARACTERS + 1)
+_IN_EVERY_LINE: Final = ""
+# Masking a shorter value would reveal it, as in `not *** valid grade`, so its whole line is masked.
+_MIN_VALUE_LENGTH: Final = 6
+# A shorter text is only replaced as a whole word, because it would match parts of unrelated ones.
+_MIN_SUBSTRING_LENGTH: Final = 4
+# Masking a line number or a directory would reveal the value, and damage the stack trace.
+_FRAME: Final = lazy_pattern(r'(?m)(^[ |]++File "[^"\n]*+", line \d++, in \S++$)')
+
+# The key is the address of an exception's identity, which the entry keeps from being reused. Each
+# update is one atomic call, so that neither threads nor forks need a lock.
+_remembered: Final[OrderedDict[int, tuple[object, set[str]]]] = OrderedDict()
+
+
+def remember_values(
+    failure: object, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+) -> None:
+    """Remember an event's sensitive values with its exception, which may be inside an `Error`."""
+    policy = record.policy
+    values = [measurements.get(key) for key in policy.hidden_measurements(event)]
+    values += [metadata.get(key) for key in policy.hidden_metadata(event)]
+    _remember(_chain_of(failure.reason if type(failure) is Error else failure), values)
+
+
+def sensitive_texts(exception: object = None) -> Sequence[str]:
+    """Return the texts to mask for an exception or `exc_info`, and for the one being handled."""
+    if exception is None and sys.exception() is None:
+        return ()
+    chain = _chain_of(*exception if type(exception) is tuple else [exception], sys.exception())
+    _remember(chain, [])
+    values: set[str] = set()
+    for link in chain:
+        if entry := _remembered.get(id(identity_of(link))):
+            values |= entry[1]
+    forms = {form for value in values for form in escaped_forms(value)}
+    texts = {form for form in forms if len(form) >= _MIN_VALUE_LENGTH}
+    if short := forms - texts:
+        for line in _message_lines(chain):
+            if any(form in line for form in short):
+                texts.update(escaped_forms(line))
+    return sorted(texts, key=len, reverse=True)  # one may contain another
+
+
+def mask_texts(text: str, sensitive: Sequence[str]) -> str:
+    """Mask the result of `sensitive_texts` in a string, except in the locations of stack frames."""
+    parts = _FRAME.split(text) if sensitive else [text]
+    if len(sensitive) > _MAX_TEXTS:
+        return "\n".join([*parts[1::2], REDACTED])
+    for quoted in filter(text.__contains__, sensitive):
+        parts[::2] = [replace_text(part, quoted, REDACTED) for part in parts[::2]]
+    return "".join(parts)
+
+
+def _remember(chain: Sequence[BaseException], values: list[object]) -> None:
+    """Add these values and the sensitive bound fields to each exception of a chain.
+
+    Each one needs them, because `except*` moves a group's members to a new group.
+    """
+    if chain and (fields := bound()):
+        values += [
+            fields[name] for name in shared_redactor.rules().withheld(fields, exported=False)
+        ]
+    lines = {line for value in values for text in _texts_of(value) for line in _lines_of(text)}
+    for link in chain if lines else ():
+        identity = identity_of(link)
+        _, known = _remembered.setdefault(id(identity), (identity, set()))
+        known.update(lines if sum(map(len, known | lines)) <= _MAX_CHARACTERS else [_IN_EVERY_LINE])
+        if len(_remembered) > _MAX_EXCEPTIONS:
+            _remembered.popitem(last=False)
+
+
+def _chain_of(*exceptions: object) -> list[BaseException]:
+    """Return the exceptions with their causes, contexts and members, each only once."""
+    chain: dict[int, BaseException] = {}
+    pending: list[Any] = [*exceptions]
+    while pending:
+        link = pending.pop()
+        if issubclass(type(link), BaseException) and id(link) not in chain:
+            chain[id(link)] = link
+            members = link.exceptions if isinstance(link, BaseExceptionGroup) else ()
+            pending += [link.__cause__, link.__context__, *members]
+    return list(chain.values())
+
+
+def _texts_of(value: object) -> Iterator[str]:
+    """Yield the ways in which a message may print a value, or a part of it."""
+    with suppress(Exception):  # then the message can't have printed it either
+        if not isinstance(value, bool | BaseException | StackSummary | None):
+            simplified = plain(value, _LIMITS)
+            if isinstance(simplified, dict | list):
+                yield from _long_items(simplified)
+            else:
+                yield from (str(simplified), str(value))
+
+
+def _long_items(value: object) -> Iterator[str]:
+    """Yield the items at any depth. A short one, such as a count of 1, is in most messages."""
+    if isinstance(value, dict | list):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from _long_items(item)
+    elif len(str(value)) >= _MIN_VALUE_LENGTH:
+        yield str(value)
+
+
+def _message_lines(chain: Iterable[BaseException]) -> Iterator[str]:
+    for link in chain:
+        with suppress(Exception):  # a broken __str__ can raise anything
+            for part in *getattr(link, "__notes__", ()), link:
+                yield from _lines_of(str(part))
+
+
+def _lines_of(text: str) -> Iterator[str]:
+    """Yield the lines of a string, because the stack trace of a group indents each of them."""
+    return filter(None, map(str.strip, text.splitlines()))
+
+
+def identity_of(exception: BaseException) -> object:
+    """Return an object that identifies the exception even after its address has been reused."""
+    try:
+        return weakref.ref(exception)  # Python returns the same reference while that one exists
+    except TypeError:  # built-in exceptions don't support weak references
+        return vars(exception)
+
+
+def escaped_forms(text: str) -> list[str]:
+    """Return a string as it is, and as it appears inside a `repr` or a JSON string."""
+    quoted = [repr(text), ascii(text), json.dumps(text), json.dumps(text, ensure_ascii=False)]
+    return [text, *[form[1:-1] for form in quoted]]
+
+
+def replace_text(body: str, text: str, replacement: str) -> str:
+    """Replace a substring, but a very short one only as a whole word."""
+    if len(text) >= _MIN_SUBSTRING_LENGTH:
+        return body.replace(text, replacement)
+    return re.sub(rf"(?<![^\W_]){re.escape(text)}(?![^\W_])", lambda _: replacement, body)

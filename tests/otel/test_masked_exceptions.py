@@ -1,0 +1,326 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The values of sensitive fields are masked in the exceptions that repeat them."""
+
+from __future__ import annotations
+
+import gc
+import os
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from traceback import format_exception
+
+import pytest
+from opentelemetry.sdk.trace.sampling import ALWAYS_OFF
+
+import heliograph
+from heliograph import Error, otel
+from heliograph.catalog import Catalog, load_text
+from heliograph.otel.recording import sensitive_values
+from heliograph.otel.recording.exceptions import message_of, stacktrace_of
+from tests.support.exporting import exporting, run_script
+
+CLINIC = """
+catalog: clinic
+version: 1.0.0
+brief: A clinic
+fields:
+  patient: {type: any, brief: Who, sensitivity: sensitive}
+  fee: {type: int, unit: "1", brief: The fee, sensitivity: sensitive}
+  result: {type: result, brief: Outcome}
+  error: {type: exception, brief: Cause}
+events:
+  clinic.rejected: {brief: A rejection, metadata: [patient, error]}
+spans:
+  clinic.visit: {brief: A visit}
+  clinic.lookup:
+    brief: A lookup
+    metadata: ["patient?"]
+    stop: {measurements: ["fee?"], metadata: ["result?"]}
+"""
+PATIENT = "ada@clinic.example"
+
+
+@pytest.fixture
+def app(collector):
+    with exporting(collector, CLINIC, record_exceptions=True) as app:
+        yield app
+
+
+def fail(telemetry, error, patient=PATIENT):
+    """Raise an exception in the span that declares the patient, and return it."""
+    with suppress(type(error)), telemetry.span("clinic.lookup", {"patient": patient}):
+        raise error
+    return error
+
+
+def fail_in_outer_span(telemetry):
+    with suppress(RuntimeError), telemetry.span("clinic.visit"):
+        try:
+            with telemetry.span("clinic.lookup", {"patient": PATIENT}):
+                {}[PATIENT]
+        except KeyError as error:
+            raise RuntimeError(f"no record of {error}") from error
+
+
+def test_value_is_masked_in_its_span_and_in_a_chained_exception_of_an_outer_one(app, collector):
+    fail_in_outer_span(app.telemetry)
+    app.flush()
+
+    assert [span.status_message for span in collector.spans] == [
+        "KeyError: '***'",
+        "RuntimeError: no record of '***'",
+    ]
+    stacktrace = collector.log("clinic.visit.exception").attributes["exception.stacktrace"]
+    assert "in fail_in_outer_span\n    {}[PATIENT]\n" in stacktrace
+    assert "\nKeyError: '***'\n" in stacktrace
+    assert PATIENT not in str(collector.batches)
+    assert (len(collector.logs), [len(span.events) for span in collector.spans]) == (2, [1, 1])
+
+
+def test_value_is_masked_for_the_providers_of_the_application(application, telemetry):
+    catalog = Catalog([load_text(CLINIC)])
+    providers = application.providers()
+    with otel.instrument(catalog, telemetry=telemetry, **providers):
+        fail_in_outer_span(telemetry)
+
+    exported = [*application.spans.get_finished_spans(), *application.logs.get_finished_logs()]
+    assert ["'***'" in item.to_json() for item in exported] == [True] * 4
+    assert not any(PATIENT in item.to_json() for item in exported)
+
+
+@pytest.mark.parametrize(
+    ("patient", "message", "expected"),
+    [
+        ('O\'Brien "Zoë"\t', repr('O\'Brien "Zoë"\t'), "'***\\t'"),
+        (12345678, "no card12345678", "no card***"),
+        ("a", "not a valid grade\nretry soon", "***\nretry soon"),
+        (4821, "card4821 expired", "***"),
+        ("1 Main St\nSpringfield", "at 1 Main St\nSpringfield?", "at ***\n***?"),
+        ({"to": [PATIENT], "count": 1}, f"1 of {[PATIENT]}", "1 of ['***']"),
+        ("x" * 5000 + "y", f"too long:\n{'x' * 5000}y", "***\n***"),
+        (None, "None is True", "None is True"),
+        (True, "None is True", "None is True"),
+        ("", "no name", "no name"),
+    ],
+    ids=lambda value: str(value)[:20],
+)
+def test_value_is_masked_in_each_form(app, collector, patient, message, expected):
+    fail(app.telemetry, ValueError(message), patient)
+    app.flush()
+
+    attributes = collector.log("clinic.lookup.exception").attributes
+    assert attributes["exception.message"] == expected
+    assert attributes["exception.stacktrace"].endswith(f"\nValueError: {expected}\n")
+
+
+@pytest.mark.parametrize("patient", ["r", "masked_exceptions"])
+def test_class_and_frames_stay_readable_if_they_contain_the_value(app, patient):
+    error = fail(app.telemetry, ValueError(patient), patient)
+
+    assert stacktrace_of(error) == "".join([*format_exception(error)[:-1], "ValueError: ***\n"])
+
+
+@pytest.mark.parametrize("patient", [PATIENT, "Zq"])
+def test_members_and_notes_are_masked_even_after_their_group_is_split(app, patient):
+    member = ValueError(f"unknown:\n{patient}")
+    member.add_note(f"while reading {patient}")
+    group = fail(app.telemetry, ExceptionGroup("failed", [member, OSError("full")]), patient)
+
+    for error in group, group.subgroup(ValueError), member:
+        assert "ValueError: unknown:" in stacktrace_of(error)
+        assert patient not in stacktrace_of(error)
+
+
+def test_group_of_too_many_values_only_keeps_its_frames(app):
+    errors = [fail(app.telemetry, KeyError(f"ada{n:04}"), f"ada{n:04}") for n in range(1001)]
+
+    stacktrace = stacktrace_of(ExceptionGroup("failed", errors))
+
+    assert ", in fail\n" in stacktrace
+    assert "ada0" not in stacktrace
+
+
+def test_long_chain_with_a_cycle_and_a_broken_message_is_masked(app):
+    class BrokenError(Exception):
+        def __str__(self):
+            raise TypeError
+
+    first = last = fail(app.telemetry, KeyError("Zq"), "Zq")
+    for _ in range(50):
+        cause, last = last, BrokenError()
+        last.__cause__ = cause
+    first.__context__ = last
+
+    assert "KeyError: ***\n" in stacktrace_of(last)
+
+
+def test_measurement_failed_result_and_point_event_are_masked(app, collector):
+    with app.telemetry.span("clinic.lookup") as lookup:
+        lookup.measurements["fee"] = 987654
+        lookup.metadata["result"] = Error(ValueError("987654 is due"))
+    app.telemetry.execute("clinic.rejected", {}, {"patient": PATIENT, "error": KeyError(PATIENT)})
+    app.flush()
+
+    assert collector.span("clinic.lookup").status_message == "ValueError: *** is due"
+    assert collector.log("clinic.rejected").attributes["exception.message"] == "'***'"
+
+
+def test_value_that_only_the_start_event_has_is_masked(app, collector):
+    with suppress(KeyError), app.telemetry.span("clinic.lookup", {"patient": PATIENT}) as lookup:
+        del lookup.metadata["patient"]
+        raise KeyError(PATIENT)
+    app.flush()
+
+    assert collector.span("clinic.lookup").status_message == "KeyError: '***'"
+    assert PATIENT not in str(collector.batches)
+
+
+def test_value_is_masked_for_an_earlier_handler_of_the_exception_event(collector, telemetry):
+    messages = []
+
+    def describe(_event, _measurements, metadata, _config):
+        messages.append(message_of(metadata["reason"]))
+
+    telemetry.attach("describe", "clinic.lookup.exception", describe)
+    with exporting(collector, CLINIC, telemetry=telemetry):
+        fail(telemetry, KeyError(PATIENT))
+
+    assert messages == ["'***'"]
+
+
+def test_unsampled_span_remembers_its_values(collector):
+    with exporting(collector, CLINIC, sampler=ALWAYS_OFF, signals=["traces"]) as app:
+        assert message_of(fail(app.telemetry, KeyError(PATIENT))) == "'***'"
+
+
+def test_binding_the_field_covers_inner_spans(app, collector):
+    with suppress(KeyError), heliograph.bind(patient=PATIENT), app.telemetry.span("clinic.visit"):
+        raise KeyError(PATIENT)
+    app.flush()
+
+    assert collector.span("clinic.visit").status_message == "KeyError: '***'"
+    assert PATIENT not in str(collector.batches)
+
+
+def test_exception_is_neither_changed_nor_kept_alive(app):
+    class MissingError(Exception):
+        pass
+
+    error = fail(app.telemetry, MissingError(PATIENT))
+    assert (error.args, vars(error)) == ((PATIENT,), {})
+    reference = weakref.ref(error)
+    del error
+    app.flush()
+    gc.collect()
+
+    assert reference() is None
+
+
+def test_later_exceptions_do_not_inherit_the_values(app):
+    for _ in range(20):  # they reuse each other's addresses
+        fail(app.telemetry, KeyError(PATIENT))
+        assert message_of(KeyError(PATIENT)) == repr(PATIENT)
+
+
+def test_only_the_latest_exceptions_are_remembered(app, monkeypatch):
+    monkeypatch.setattr(sensitive_values, "_MAX_EXCEPTIONS", 2)
+    sensitive_values._remembered.clear()
+
+    errors = [fail(app.telemetry, ValueError(PATIENT)) for _ in range(3)]
+
+    assert [message_of(error) for error in errors] == [PATIENT, "***", "***"]
+
+
+def test_exception_that_threads_share_has_the_values_of_all(app):
+    patients = [f"patient{number:02}" for number in range(40)]
+    error = ValueError(" ".join(patients))
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda patient: fail(app.telemetry, error, patient), patients))
+
+    assert message_of(error).split() == ["***"] * 40
+
+
+SCRIPT = f"""
+import contextlib, logging, os, sys
+import heliograph
+from heliograph import catalog, otel
+
+clinic = catalog.Catalog([catalog.load_text({CLINIC!r})])
+options = dict(auto_instrument=True, disabled_hooks=["instrumentations"], exit_timeout=60)
+bridge = otel.configure(catalogs=clinic, **options)
+log = logging.getLogger("desk")
+PATIENT = "@".join(["ada", "clinic.example"])
+
+def look_up():
+    with heliograph.span("clinic.lookup", dict(patient=PATIENT)):
+        raise KeyError(PATIENT)
+"""
+
+
+def logged(collector):
+    return [log for log in collector.logs if log.source.scope.name == "desk"]
+
+
+@pytest.mark.thorough
+def test_logging_records_are_masked_but_local_output_is_not(collector):
+    script = """
+import structlog
+
+processors = [structlog.processors.format_exc_info, structlog.processors.JSONRenderer()]
+try:
+    look_up()
+except KeyError as error:
+    log.exception("failed")
+    log.error("failed: %s", error, extra={"cause": error})
+    structlog.wrap_logger(log, processors).exception("failed")
+    saved = error
+log.error("failed: %r", saved, exc_info=saved)
+with heliograph.bind(patient=PATIENT):
+    try:
+        raise KeyError(PATIENT)
+    except KeyError:
+        log.exception("failed before any span")
+"""
+    completed = run_script(SCRIPT + script, export_to=collector)
+
+    assert ["***" in str(log.attributes) for log in logged(collector)] == [True] * 5
+    assert PATIENT not in str(collector.batches)
+    assert f"KeyError: '{PATIENT}'" in completed.stderr
+
+
+@pytest.mark.thorough
+def test_output_of_a_customized_logging_handler_is_masked(collector):
+    script = """
+from opentelemetry.instrumentation.logging.handler import LoggingHandler
+
+log.addHandler(LoggingHandler())
+log.handlers[0].setFormatter(logging.Formatter())
+try:
+    look_up()
+except KeyError:
+    log.exception("failed")
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    (log,) = logged(collector)
+    assert log.body.endswith("KeyError: '***'")
+    assert log.attributes["exception.message"] == "'***'"
+    assert PATIENT not in str(collector.batches)
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(not hasattr(os, "fork"), reason="needs fork")
+def test_forked_child_masks_an_inherited_exception(collector):
+    script = """
+try:
+    look_up()
+except KeyError:
+    if os.fork():
+        os.wait()
+    else:
+        log.exception("failed")
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    assert [log.attributes["exception.message"] for log in logged(collector)] == ["'***'"]
