@@ -81,11 +81,11 @@ def test_value_is_masked_in_its_span_and_in_a_chained_exception_of_an_outer_one(
 def test_value_is_masked_for_the_providers_of_the_application(application, telemetry):
     catalog = Catalog([load_text(CLINIC)])
     providers = application.providers()
-    with otel.instrument(catalog, telemetry=telemetry, **providers):
+    with otel.instrument(catalog, telemetry=telemetry, record_exceptions=True, **providers):
         fail_in_outer_span(telemetry)
 
     exported = [*application.spans.get_finished_spans(), *application.logs.get_finished_logs()]
-    assert ["'***'" in item.to_json() for item in exported] == [True] * 4
+    assert ["KeyError: '***'" in item.to_json() for item in exported] == [True] * 4
     assert not any(PATIENT in item.to_json() for item in exported)
 
 
@@ -245,6 +245,7 @@ SCRIPT = f"""
 import contextlib, logging, os, sys
 import heliograph
 from heliograph import catalog, otel
+from opentelemetry import trace
 
 clinic = catalog.Catalog([catalog.load_text({CLINIC!r})])
 options = dict(auto_instrument=True, disabled_hooks=["instrumentations"], exit_timeout=60)
@@ -324,3 +325,51 @@ except KeyError:
     run_script(SCRIPT + script, export_to=collector)
 
     assert [log.attributes["exception.message"] for log in logged(collector)] == ["'***'"]
+
+
+@pytest.mark.thorough
+def test_record_that_a_queue_has_turned_into_text_is_masked(collector):
+    script = """
+from logging.handlers import QueueHandler, QueueListener
+from queue import Queue
+from opentelemetry.instrumentation.logging.handler import LoggingHandler
+
+listener = QueueListener(Queue(), LoggingHandler())
+listener.handlers[0].addFilter(bool)
+log.addHandler(QueueHandler(listener.queue))
+try:
+    look_up()
+except KeyError:
+    log.exception("failed")
+listener.start()
+listener.stop()
+"""
+    completed = run_script(SCRIPT + script, export_to=collector)
+
+    assert [log.body.splitlines()[-1] for log in logged(collector)] == ["KeyError: '***'"]
+    assert "remove" not in str(collector.logs) + completed.stderr
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("has_processor", [False, True])
+def test_outer_spans_and_log_records_of_libraries_are_masked(collector, has_processor):
+    script = f"""
+from opentelemetry.sdk.trace import SpanProcessor
+from heliograph.otel.recording.sdk_names import get_logger_provider
+
+if {has_processor}:
+    trace.get_tracer_provider().add_span_processor(SpanProcessor())
+tracer = trace.get_tracer("library")
+try:
+    with tracer.start_as_current_span("request"), tracer.start_span("call"):
+        look_up()
+except KeyError as error:
+    get_logger_provider().get_logger("desk").emit(body="failed", exception=error)
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    assert [span.status_message for span in collector.spans] == ["KeyError: '***'"] * 3
+    described = [*collector.span("call").events, *collector.span("request").events]
+    described += logged(collector)
+    assert [item.attributes["exception.message"] for item in described] == ["'***'"] * 3
+    assert PATIENT not in str(collector.batches)

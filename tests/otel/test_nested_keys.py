@@ -10,7 +10,7 @@ import pytest
 import heliograph
 from heliograph import Error, otel
 from heliograph.catalog import Catalog, load_text
-from heliograph.handlers import add_context
+from heliograph.handlers import JsonLines, add_context
 from tests.support.exporting import exporting, run_script
 
 SHOP = """
@@ -57,6 +57,16 @@ def test_field_is_masked_for_the_providers_of_the_application(application, telem
 
     (span,) = application.spans.get_finished_spans()
     assert json.loads(span.attributes["shop.details"]) == details("***")
+
+
+def test_field_is_masked_in_a_built_in_handler(telemetry, tmp_path):
+    path = tmp_path / "events.jsonl"
+    with JsonLines(path, catalog=load_text(SHOP)) as handler:
+        telemetry.attach("file", "shop.signup.start", handler)
+        with telemetry.span("shop.signup", {"details": details()}):
+            pass
+
+    assert json.loads(path.read_text("utf-8"))["metadata"]["details"] == details("***")
 
 
 @pytest.mark.thorough

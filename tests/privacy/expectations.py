@@ -73,9 +73,14 @@ ACCEPTED = [
         "A metric that is defined in code has the tags that it lists, even if they are undeclared.",
     ),
     Accepted(
-        f"event: URL password|bound: URL password|{_UNDECLARED_KEYS}",
+        f"event: URL password|bound: URL password|*: nested *|{_UNDECLARED_KEYS}",
         _SNAPSHOTS,
         "A snapshot's repr only omits sensitive fields.",
+    ),
+    Accepted(
+        "exception: *",
+        f"Console|JsonLines|LogLine|{_SNAPSHOTS}",
+        "Only the export masks values in exceptions. Locally, that takes `exceptions: class`.",
     ),
     Accepted(
         "event: undeclared key of a public event",
@@ -93,7 +98,7 @@ ACCEPTED = [
         "The body of an event's record repeats its attributes, so a processor must scrub both.",
     ),
     Accepted(
-        "library: *|logging: extra *|LoggingHandler: * secret extra",
+        "library: *|logging: extra *|exception: * logging record|LoggingHandler: * secret extra",
         "OTLP *",
         "Libraries and log handlers call the application's own providers, bypassing heliograph.",
         lambda run: run.has_own_providers,
@@ -103,6 +108,24 @@ ACCEPTED = [
         "page",
         "The page reads from those providers, and can't recognize a secret without its name.",
         lambda run: run.has_own_providers,
+    ),
+    Accepted(
+        "logging: extra with a nested *|exception: * logging record",
+        "page",
+        "The page reads from those providers too, and only knows the attributes of catalogs.",
+        lambda run: run.has_own_providers,
+    ),
+    Accepted(
+        "exception: sensitive field *",
+        "OTLP logs|console exporter|disk buffer|page",
+        "`LogLine`'s line for an undeclared event is exported, with the exception's message.",
+        lambda run: run.catalog == "loaded" and run.lacks != "processors",
+    ),
+    Accepted(
+        "exception: *",
+        "OTLP spans|OTLP logs|page",
+        "A standalone module that calls the providers directly doesn't mask values in exceptions.",
+        lambda run: run.setup == "none",
     ),
     Accepted(
         "event: unexported field|event: undeclared key *",
@@ -137,9 +160,15 @@ ABSENT = [
         lambda run: run.catalog == "loaded",
     ),
     Absent(
-        "event: sensitive result|event: class-only exception",
+        "event: sensitive result|event: class-only exception|event: nested *",
         Route.SPANS | Route.LOGS,
-        "Undeclared spans export neither results nor exception messages.",
+        "Undeclared events export neither results, mappings nor exception messages.",
+        lambda run: run.catalog == "loaded",
+    ),
+    Absent(
+        "exception: *",
+        Route.SPANS,
+        "Undeclared spans export no exception messages.",
         lambda run: run.catalog == "loaded",
     ),
     Absent(

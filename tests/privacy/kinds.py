@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from logging.handlers import MemoryHandler
 from typing import NamedTuple
 
@@ -71,6 +71,25 @@ def _class_only_exception(vault: Vault, canary: Canary) -> None:
     vault.fail("audit", canary.private.text)
 
 
+def _quoted_in_span(vault: Vault, canary: Canary) -> None:
+    fields = canary.fields("door", "holder")
+    with suppress(KeyError), vault.span("check"), vault.span("find", **fields):
+        raise KeyError(canary.sentence)
+
+
+def _quoted_in_record(vault: Vault, canary: Canary) -> None:
+    try:
+        with vault.span("find", **canary.fields("door", "holder")):
+            raise KeyError(canary.sentence)
+    except KeyError:
+        _log.exception("not found")
+
+
+def _quoted_within(vault: Vault, canary: Canary) -> None:
+    with heliograph.bind(visitor=canary.private.text):
+        vault.fail("check", canary.sentence)
+
+
 def _end(span: AbstractContextManager[object]) -> None:
     with span:
         pass
@@ -132,6 +151,7 @@ _ALL_KINDS: Sequence[Kind] = [
     Kind("event: sensitive value of the wrong type", PRINTED, lambda v, c: v.execute("sized", c.fields("size", "pin"))),
     Kind("event: sensitive key in the wrong mapping", EVENT, lambda v, c: v.emit({"door": c.public.text}, {"holder": c.private.text})),
     Kind("event: class-only exception", EVENT, _class_only_exception),
+    Kind("event: nested sensitive key", EVENT, lambda v, c: v.emit({"box": {"items": [c.fields("door", "holder")]}})),
     Kind("event: unexported field", EVENT | METRICS, lambda v, c: v.emit(c.fields("label", "note"))),
     Kind("event: URL password", EVENT | METRICS, lambda v, c: v.emit({"link": c.url})),
     Kind("event: undeclared key beside a sensitive field", EVENT | METRICS, lambda v, c: v.emit(c.fields("door", "former"))),
@@ -139,6 +159,11 @@ _ALL_KINDS: Sequence[Kind] = [
     Kind("bound: sensitive field", CONTEXT | METRICS, lambda v, c: v.emit(context=c.fields("tenant", "visitor"))),
     Kind("bound: unexported field", CONTEXT | METRICS, lambda v, c: v.emit(context=c.fields("zone", "memo"))),
     Kind("bound: URL password", CONTEXT | METRICS, lambda v, c: v.emit(context={"origin": c.url})),
+    Kind("bound: nested sensitive key", EVENT, lambda v, c: v.emit(context={"party": [c.fields("tenant", "visitor")]})),
+    Kind("exception: sensitive field in its span and an outer one", Route.SPANS | Route.LOGS | PRINTED, _quoted_in_span),
+    Kind("exception: sensitive field in a logging record", Route.LOGS | PRINTED, _quoted_in_record),
+    Kind("exception: sensitive bound field", Route.SPANS | Route.LOGS | PRINTED, _quoted_within),
+    Kind("logging: extra with a nested sensitive key", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"party": c.fields("tenant", "visitor")})),
     Kind("logging: bound sensitive field", Route.LOGS, lambda _, c: _log_within(c.fields("tenant", "visitor"))),
     Kind("logging: bound unexported field", Route.LOGS, lambda _, c: _log_within(c.fields("zone", "memo"))),
     Kind("logging: bound URL password", Route.LOGS, lambda _, c: _log_within({"origin": c.url})),
@@ -148,7 +173,7 @@ _ALL_KINDS: Sequence[Kind] = [
     # What heliograph recognizes
     Kind("logging: extra with a secret name", Route.LOGS, lambda _, c: _log.warning("signed in", extra=c.fields("user", "password"))),
     Kind("logging: extra with a key prefix", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"user": c.public.text, "using": f"sk-{c.private.text}{'Q7' * 10}"})),
-    Kind("logging: extra with an AWS access key ID", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"user": c.public.text, "using": f"AKIAEXAMPLE{c.private.number}"})),
+    Kind("logging: extra with an AWS access key ID", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"user": c.public.text, "using": f"AKIA{c.private.number}EXAMPLE"})),
     Kind("library: URL password in a span", Route.SPANS, lambda _, c: _library_span({"url.full": c.url})),
     Kind("library: URL password in a metric", Route.EXPORTED_METRICS, lambda _, c: metrics.get_meter("library").create_counter("calls").add(1, {"url.full": c.url})),
     Kind("library: URL password in a log record", Route.LOGS, lambda _, c: _library_record({"url.full": c.url})),

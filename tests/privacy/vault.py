@@ -17,7 +17,7 @@ import heliograph
 
 CATALOG = Path(__file__).with_name("vault.yaml")
 _EVENTS = ["opened", "sized", "noted"]
-_SPANS = ["audit", "check", "ask", "judge"]
+_SPANS = ["audit", "find", "check", "ask", "judge"]
 EVENT_NAMES = [f"vault.{name}" for name in _EVENTS] + [
     f"vault.{name}.{suffix}" for name in _SPANS for suffix in ("start", "stop", "exception")
 ]
@@ -85,7 +85,9 @@ def _generate() -> None:
 
     text = CATALOG.read_text("utf-8")
     Path("vault_typed.py").write_text(python.render(load_text(text)), "utf-8")
-    without_bound_tags = load_text(text.replace(", origin, tenant, zone]", "]"))  # it doesn't support them
+    without_bound_tags = load_text(
+        text.replace(", origin, tenant, zone]", "]")
+    )  # it doesn't support them
     Path("vault_standalone.py").write_text(standalone.render(without_bound_tags), "utf-8")
     typed = vars(import_module("vault_typed"))
     handles = {name.upper(): typed[name.upper()] for name in _EVENTS + _SPANS}

@@ -20,21 +20,23 @@ fields:
   verdict: {type: result, brief: Private, sensitivity: sensitive}
   link: {type: string, brief: A URL, attribute: url.full}
   origin: {type: string, brief: A URL, attribute: url.original, context: local}
+  box: {type: map, brief: Has a sensitive key inside}
   remark: {type: string, brief: Scrubbed by the application}
   detail: {type: string, brief: Scrubbed by the application}
 events:
   vault.opened:
     brief: Has sensitive fields
     measurements: [weight, "balance?"]
-    metadata: ["door?", "holder?", "label?", "note?", "link?"]
+    metadata: ["door?", "holder?", "label?", "note?", "link?", "box?"]
   vault.sized: {brief: Receives values of the wrong type, metadata: [size, pin]}
   vault.noted: {brief: Has no sensitive field, metadata: ["remark?", "detail?"]}
 spans:
   vault.audit:
     brief: Has sensitive fields, and fails with a private message
-    metadata: ["door?", "holder?", "label?", "note?", "link?"]
+    metadata: ["door?", "holder?", "label?", "note?", "link?", "box?"]
     stop: {measurements: [weight, "balance?"]}
     exceptions: class
+  vault.find: {brief: Fails with a message that repeats its fields, metadata: [door, holder]}
   vault.check: {brief: Fails with a public message, metadata: ["remark?", "detail?"]}
   vault.ask: {brief: Has a public result, stop: {metadata: [outcome]}}
   vault.judge: {brief: Has a private result, stop: {metadata: [verdict]}}

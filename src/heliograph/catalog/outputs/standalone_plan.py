@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from heliograph.catalog.exported import attribute_type, otel_instrument, value_type
+from heliograph.catalog.exported import attribute_type, otel_instrument, sensitive_keys, value_type
 from heliograph.catalog.metric_defaults import default_buckets
 from heliograph.catalog.model import (
     STANDARD_MEASUREMENTS,
@@ -65,6 +65,7 @@ def build_plan(document: Document) -> ExportPlan:
         spans={span.name: _plan_span(span, document) for span in spans},
         metrics={name: _plan_metric(metric) for name, metric in document.metrics.items()},
         redact_urls=redacted_urls if has_urls else None,
+        sensitive_keys=tuple(sorted(sensitive_keys([document]))),
     )
 
 

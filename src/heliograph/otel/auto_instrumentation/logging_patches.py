@@ -37,6 +37,7 @@ from heliograph.otel.auto_instrumentation.logging_routes import (
 )
 from heliograph.otel.auto_instrumentation.scrubbers import scrubbers, warn_once
 from heliograph.otel.process.hooks import as_logging_frame, process_hooks
+from heliograph.otel.recording.sensitive_values import sensitive_texts
 
 if TYPE_CHECKING:
     from heliograph.otel.recording.sdk_names import LogRecord
@@ -59,21 +60,23 @@ class RecordSink(Protocol):
 class _Delegation:
     """The permission to export one handler's version of a record.
 
-    It may outlive the record in `_buffered`, so it refers to none of the application's values.
+    It may outlive the record in `_buffered`, so it refers to none of the application's objects.
 
     Attributes:
         permits: Has one element for each export that is still allowed. Unlike a counter, a list
             can be decremented atomically.
         bound_names: The record's attributes that are bound fields.
         handler_id: Identifies the `LoggingHandler` if exactly one decides.
+        sensitive: The texts to mask for the record's exception, which a queue turns into text.
     """
 
-    __slots__ = ("bound_names", "handler_id", "permits")
+    __slots__ = ("bound_names", "handler_id", "permits", "sensitive")
 
     def __init__(self, bound_names: Sequence[str] = (), handler_id: int | None = None) -> None:
         self.permits: list[None] = [None]
         self.bound_names = bound_names
         self.handler_id = handler_id
+        self.sensitive: Sequence[str] = ()
 
     def claim(self) -> bool:
         """Return whether the caller is the first to report the record's outcome."""
@@ -102,6 +105,7 @@ class _Dispatch:
     def delegate(self, handler_id: int | None = None) -> None:
         if self.delegation is _NOT_DELEGATED and not self.is_withheld:
             self.delegation = _Delegation(tuple(bound()), handler_id)
+            self.delegation.sensitive = sensitive_texts(self.record.exc_info)
 
 
 class _ThreadState(threading.local):
@@ -296,7 +300,11 @@ def _handle_and_export(
             versions = [None]  # the handler emits to another provider
         if versions and delegation.claim():
             for version in versions:
-                _export(HandlerOutput(handled, version, delegation.bound_names, stock))
+                _export(
+                    HandlerOutput(
+                        handled, version, delegation.bound_names, stock, delegation.sensitive
+                    )
+                )
     except Exception:
         if delegation.claim():
             _withhold_after_failure(record)
