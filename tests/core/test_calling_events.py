@@ -11,9 +11,10 @@ import pytest
 import heliograph
 from heliograph._core import declared_catalogs
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog.outputs import python, standalone
+from heliograph.catalog.outputs import python
 from tests.support.exporting import run_script
 from tests.support.processes import REPOSITORY
+from tests.support.standalone import import_standalone
 
 ORCHARD = """
 catalog: orchard
@@ -51,9 +52,11 @@ def forget_modules():
     declared_catalogs.declared.clear()
 
 
-@pytest.fixture(params=[python, standalone], ids=["typed", "standalone"])
+@pytest.fixture(params=["typed", "standalone"])
 def orchard(request):
-    return import_source(request.param.render(load_text(ORCHARD)))
+    if request.param == "standalone":
+        return import_standalone(ORCHARD)
+    return import_source(python.render(load_text(ORCHARD)))
 
 
 @pytest.fixture
@@ -97,6 +100,16 @@ def test_mappings_are_merged_with_the_keywords_and_left_unchanged(orchard, emitt
 
     assert emitted == [("orchard.picked", {"weight": 2.5}, {"row": 4, "class": "A"})]
     assert fields == {"weight": 2.5, "row": 1}
+
+
+def test_handler_that_is_attached_later_only_gets_later_calls(orchard, record, calls):
+    orchard.PRUNED(row=1)
+
+    with heliograph.attach("h", orchard.PRUNED, record):
+        orchard.PRUNED(row=2)
+
+    assert {event: metadata for event, _, metadata, _ in calls}[orchard.PRUNED] == {"row": 2}
+    assert len(calls) == 1
 
 
 def test_event_is_rejected_as_a_decorator_even_without_handlers(orchard):
