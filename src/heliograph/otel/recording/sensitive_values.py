@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Mask the values of sensitive fields in the text of an exception that repeats them.
 
-The values are remembered with the exception, because it goes on to fail the outer spans, and is
+The values are remembered with the exception, because it propagates to the outer spans, and is
 then logged. Nothing is recorded until an operation fails, and the exception is never modified.
 """
 
