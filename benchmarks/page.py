@@ -45,9 +45,8 @@ BUSY_WARNING = """\
 TRIAL_WARNING = """\
 > **Warning:** each round was shortened. This run only tests the benchmarks themselves.
 """
-# The results of `benchmarks.dead_units` and `benchmarks.dependencies`, which aren't part of a run.
-DEAD_UNITS = Path(__file__).parent / "dead_units" / "results.md"
-DEPENDENCIES = Path(__file__).with_name("dependencies.md")
+# The results of the benchmarks that aren't part of a run.
+SEPARATE_RESULTS = ("dead_units/results.md", "alert_rules/results.md", "dependencies.md")
 
 Results = dict[str, Any]
 
@@ -56,7 +55,8 @@ def markdown(results: Results) -> str:
     """Render the results of a run as Markdown, followed by those of the separate benchmarks."""
     run, parts = results["run"], results["parts"]
     sections = [ABOUT, *_conditions(run, parts), *_summary(parts), *map(_part, parts.values())]
-    return "\n".join([*sections, DEAD_UNITS.read_text("utf-8"), DEPENDENCIES.read_text("utf-8")])
+    sections += [(Path(__file__).parent / name).read_text("utf-8") for name in SEPARATE_RESULTS]
+    return "\n".join(sections)
 
 
 def _table(head: Sequence[str], align: Sequence[str], lines: Iterable[Sequence[str]]) -> str:

@@ -88,6 +88,17 @@ def test_device_rules_notify_once_per_site(promtool, alertmanager):
     ]
 
 
+def test_job_that_never_ran_has_no_empty_service(promtool, tmp_path):
+    (tmp_path / "mill.yaml").write_text(BACKUP_CATALOG)
+    rules = tmp_path / "rules.yaml"
+    rules.write_text(alert_rules.render(catalog.load_document(tmp_path / "mill.yaml")))
+
+    [alert] = firing_alerts(promtool, [rules], [series("unrelated", "north", "1")], [120])
+
+    assert alert.annotations["subject"] == "no service has reported a success"
+    assert "service=" not in alert.annotations["description"]
+
+
 def test_overdue_job_is_named_with_its_service(promtool, alertmanager, tmp_path):
     (tmp_path / "mill.yaml").write_text(BACKUP_CATALOG)
     rules = tmp_path / "rules.yaml"

@@ -18,15 +18,17 @@ def runner(tmp_path_factory):
     for language, block in CODE_BLOCK.findall(page):
         if language == "console":
             runner.run_console_block(block)
+        elif language == "diff":
+            runner.edit(block)
         elif name := FILE_NAME_COMMENT.match(block):
             runner.write(name[1], block)
     return runner
 
 
-def test_prometheus_loads_both_rule_files(runner, foreign_tool):
+def test_prometheus_loads_all_rule_files(runner, foreign_tool):
     promtool = foreign_tool("promtool", "prometheus")
 
-    assert "2 rule files found" in runner.run_command(f"{promtool} check config prometheus.yaml")
+    assert "3 rule files found" in runner.run_command(f"{promtool} check config prometheus.yaml")
 
 
 @pytest.mark.parametrize(
@@ -35,6 +37,6 @@ def test_prometheus_loads_both_rule_files(runner, foreign_tool):
 )
 def test_only_context_alerts_are_discarded(runner, foreign_tool, label, receiver):
     amtool = foreign_tool("amtool", "prometheus-alertmanager")
-    command = f"{amtool} config routes test --config.file=alertmanager.yaml {label}"
+    command = f"{amtool} config routes test --config.file=notifications/alertmanager.yaml {label}"
 
     assert runner.run_command(command).splitlines()[-1] == receiver

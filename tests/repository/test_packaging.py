@@ -227,6 +227,20 @@ def test_installed_wheel_finds_catalogs_inside_the_package(installed: Path) -> N
     assert find_catalog_directory(installed) == installed / "heliograph" / "catalogs"
 
 
+def test_installed_wheel_writes_the_alertmanager_files(installed: Path, tmp_path: Path) -> None:
+    program = (
+        f"import runpy, sys; sys.path.insert(0, {str(installed)!r}); "
+        "runpy.run_module('heliograph', run_name='__main__')"
+    )
+
+    run("-c", program, "catalog", "alertmanager", "--output", tmp_path)
+
+    example = PROJECT / "examples/observability/notifications"
+    assert {path.name: path.read_text("utf-8") for path in tmp_path.iterdir()} == {
+        path.name: path.read_text("utf-8") for path in example.iterdir()
+    }
+
+
 def test_editable_install_finds_catalogs_in_the_checkout() -> None:
     assert find_catalog_directory() == PROJECT / "catalogs"
 

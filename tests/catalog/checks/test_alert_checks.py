@@ -47,6 +47,40 @@ def test_linter_checks_every_alert(metric, alerts, expected):
     assert alert_findings(alert_catalog(metric, *alerts)) == expected
 
 
+@pytest.mark.parametrize(
+    ("severity", "usual"),
+    [
+        ("crit", "critical"),
+        ("critcal", "critical"),
+        ("warn", "warning"),
+        ("warnings", "warning"),
+        ("inof", "info"),
+        ("informational", "info"),
+    ],
+)
+def test_near_miss_of_a_severity_is_reported(severity, usual):
+    text = alert_catalog(GAUGE, f"above: 1, severity: {severity}")
+
+    [finding] = [finding for finding in lint(load_text(text)) if finding.rule == "alert-severity"]
+
+    assert finding.message.endswith(f"use {usual!r}")
+
+
+@pytest.mark.parametrize(
+    "severity", ["critical", "warning", "info", "page", "error", "minor", "none", "noncritical"]
+)
+def test_deliberate_severity_is_accepted(severity):
+    assert alert_findings(alert_catalog(GAUGE, f"above: 1, severity: {severity}")) == []
+
+
+def test_near_miss_of_a_schedules_severity_is_reported():
+    spans = "{mill.backup: {brief: Backup, schedule: {every: 1d, severity: warn}}}"
+
+    text = f"{{catalog: mill, version: 1.0.0, brief: Jobs, spans: {spans}}}"
+
+    assert alert_findings(text) == ["alert-severity"]
+
+
 def test_failure_ratio_without_successes_is_reported():
     text = alert_catalog(COUNTER, FAILING, event="shop.pay.exception")
 

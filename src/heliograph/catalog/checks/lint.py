@@ -19,6 +19,7 @@ from typing import Final, Literal, TypeAlias
 from heliograph._util.files.problems import Where, did_you_mean, listing
 from heliograph.catalog import semconv
 from heliograph.catalog.catalog import is_copy
+from heliograph.catalog.checks.alert_lint import check_severity
 from heliograph.catalog.checks.expected_exceptions import unknown_exceptions
 from heliograph.catalog.checks.lint_common import (
     VALID_NAME,
@@ -78,6 +79,7 @@ RULES: Final = _collect_rules(
         "An alert misses a single burst, although its `for` doesn't exceed its window",
     ),
     Rule("alert-heartbeat", "info", "A heartbeat of over an hour could be a `schedule`"),
+    Rule("alert-severity", "warning", "A severity is nearly `critical`, `warning` or `info`"),
     Rule("alert-fraction", "warning", "An alert compares a count with a fraction"),
     Rule(
         "alert-window",
@@ -484,6 +486,9 @@ def _lint_events(document: Document) -> Iterator[RawFinding]:
                 yield "span-name", span.name, message, span.where
             for problem in unknown_exceptions(span):
                 yield "span-expected", span.name, f"span {span.name!r}: {problem}", span.where
+        for schedule in span.schedules:
+            if near_miss := check_severity(schedule.severity):
+                yield "alert-severity", span.name, f"span {span.name!r}: {near_miss}", span.where
         for use in span.start.measurements:
             if use.required and use.key not in STANDARD_MEASUREMENTS:
                 message = (

@@ -2,12 +2,8 @@
 """Build the rules for a span's `schedule`.
 
 A job's process may have exited a month ago, which is longer than the database keeps its samples.
-Recording rules therefore copy each job's state forward by reading their own previous result:
-
-*   `last_success` and `last_failure` are the latest times that any process has reported.
-*   `unfinished_since` is the first start after the last success, so a retry doesn't postpone it.
-*   `deadline` is when the next success is overdue. A job that no service has reported has one
-    without service labels, which counts from the first evaluation.
+Recording rules therefore copy each job's state forward by reading their own previous result.
+`_COMMENTS` describes each of them.
 
 An evaluator may add or overwrite labels on what it records, as vmalert does with its external
 labels. A recorded series would then no longer match the metrics that it came from. The rules
@@ -37,6 +33,19 @@ REASONS: Final = (
     "has failed",
 )
 """What each value of `Job.condition` means."""
+
+_COMMENTS: Final = {
+    "last_success": """\
+# When the job last succeeded in each service. This rule and the next three read their own previous
+# result, so that they outlast the process's samples. Because an evaluator may change labels,
+# heliograph_service identifies the service, and label_replace restores its usual labels.""",
+    "last_failure": "# When the job last failed.",
+    "unfinished_since": "# The first start since the last success, so a retry doesn't postpone it.",
+    "deadline": """\
+# When the next success is overdue: `grace` after the first unfinished start, or after the last
+# success plus `every` if that is earlier. Until some service succeeds, there is also a deadline
+# without service labels, which counts from the first evaluation.""",
+}
 
 # The values of `SERVICE_LABELS`, joined by semicolons.
 _SERVICE_KEY: Final = "heliograph_service"
@@ -97,7 +106,10 @@ class Job(NamedTuple):
             "unfinished_since": first_start,
             "deadline": f"({due}) + {grace_s}\nor {unreported}",
         }
-        return {state: restore_service_labels(query) for state, query in queries.items()}
+        return {
+            state: f"{_COMMENTS[state]}\n{restore_service_labels(query)}"
+            for state, query in queries.items()
+        }
 
     def firing_condition(self) -> str:
         """Return the condition that the job has been overdue for `HOLD`.
@@ -105,7 +117,9 @@ class Job(NamedTuple):
         A rule's `for` would start over when the evaluator restarts or `retired` changes, so that
         Alertmanager would report every overdue job as resolved.
         """
-        return self.condition(f"time() - {_HOLD_S}")
+        comments = [f"# Fires {HOLD} after the deadline. The value is the reason:"]
+        comments += [f"# {value}: A run {reason}." for value, reason in enumerate(REASONS)]
+        return "\n".join([*comments, self.condition(f"time() - {_HOLD_S}")])
 
     def condition(self, cutoff: str = "time()") -> str:
         """Return the condition that the job is overdue. Its value is an index of `REASONS`."""

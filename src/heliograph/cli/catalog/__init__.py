@@ -27,6 +27,9 @@ _COMMANDS: Final = {
     "grafana": LazyCommand(f"{_PACKAGE}.generating:grafana", "Generate a Grafana dashboard"),
     "vmui": LazyCommand(f"{_PACKAGE}.generating:vmui", "Generate a dashboard for VictoriaMetrics"),
     "alerts": LazyCommand(f"{_PACKAGE}.generating:alerts", "Generate Prometheus alert rules"),
+    "alertmanager": LazyCommand(
+        f"{_PACKAGE}.generating:alertmanager", "Write an Alertmanager configuration"
+    ),
     "schema": LazyCommand(f"{_PACKAGE}.generating:schema", "Print the JSON Schema of the format"),
     "generate": LazyCommand(
         f"{_PACKAGE}.generating:generate", "Generate all files listed in pyproject.toml"

@@ -59,10 +59,10 @@ def _render(
         from heliograph.catalog.outputs import vmui as vmui_dashboards
 
         return {target: vmui_dashboards.render(document, project)}
-    if kind == "alerts":
+    if kind in {"alerts", "plain_alerts"}:
         from heliograph.catalog.outputs import alerts as rules
 
-        return {target: rules.render(document)}
+        return {target: rules.render(document, plain=kind == "plain_alerts")}
     from heliograph.catalog.outputs import weaver as registry
 
     return {target / name: text for name, text in registry.render(document).items()}
@@ -103,6 +103,7 @@ def _generator_command(
         output: Output,
         licence: str | None = None,
         standalone: bool = False,
+        plain: bool = False,
     ) -> None:
         from heliograph.catalog import find
 
@@ -112,7 +113,7 @@ def _generator_command(
                 msg = "--output requires a CATALOG"
                 raise click.UsageError(msg, ctx)
             settings = _require_project(ctx, "or specify a CATALOG")
-            files = _render_project(settings, (output_kind,), licence)
+            files = _render_project(settings, (output_kind,), licence, plain=plain)
             if not files:
                 msg = f"specify a CATALOG; no catalog in {settings.file} sets {output_kind!r}"
                 raise click.UsageError(msg, ctx)
@@ -121,6 +122,7 @@ def _generator_command(
                 msg = "--check requires --output, the file to compare with"
                 raise click.UsageError(msg, ctx)
             document = find.load_one(catalog)
+            output_kind = "plain_alerts" if plain else output_kind
             files = _render_or_fail(ctx, output_kind, document, target or Path(), licence)
         emit_files(ctx, output, files, check=check, printing=catalog is not None and target is None)
 
@@ -174,6 +176,13 @@ _STANDALONE: Final = click.option(
     "OpenTelemetry or neither.",
 )
 
+_PLAIN: Final = click.option(
+    "--plain",
+    is_flag=True,
+    help="Let alerts resolve when their service goes silent, and put at most 20 rules in a group. "
+    "For Prometheus before 2.42, Google's scoped rules, Grafana-managed rules and Mimir's limits.",
+)
+
 python: click.Command = _generator_command(
     "python",
     "src/shop/events.py",
@@ -194,8 +203,31 @@ vmui: click.Command = _generator_command(
     "vmui", "vmui/shop.json", "Generate a dashboard for vmui, the VictoriaMetrics web UI."
 )
 alerts: click.Command = _generator_command(
-    "alerts", "alerts/shop.yaml", "Generate a file of Prometheus alert rules."
+    "alerts", "alerts/shop.yaml", "Generate a file of Prometheus alert rules.", _PLAIN
 )
+
+
+@click.command(epilog="\b\nExamples:\n  heliograph catalog alertmanager --output notifications\n")
+@_output_option("DIR", "The directory to write. The default is notifications.")
+@json_option
+@click.pass_context
+def alertmanager(ctx: click.Context, target: Path | None, output: Output) -> None:
+    """Write an Alertmanager configuration, its templates and its helper rules.
+
+    Add your receiver to alertmanager.yaml. Existing files are never overwritten.
+    """
+    package = Path(__file__).parents[2]
+    source = package / "notifications"
+    if not source.is_dir():  # an editable install reads the checkout
+        source = package.parents[1] / "examples/observability/notifications"
+    directory = target or Path("notifications")
+    names = ("alertmanager.yaml", "rules.yaml", "title.tmpl")
+    files = {directory / name: (source / name).read_text("utf-8") for name in names}
+    if existing := [path for path in files if path.exists()]:
+        msg = f"{existing[0]} already exists; choose another directory with --output"
+        raise click.UsageError(msg, ctx)
+    emit_files(ctx, output, files, check=False, printing=False)
+
 
 _SCHEMA_EPILOG: Final = """\b
 Examples:
@@ -278,9 +310,9 @@ def _require_project(ctx: click.Context, alternative: str) -> Project:
 
 
 def _render_project(
-    settings: Project, kinds: tuple[str, ...], licence: str | None = None
+    settings: Project, kinds: tuple[str, ...], licence: str | None = None, *, plain: bool = False
 ) -> dict[Path, str]:
-    """Render a project's outputs of these kinds. `licence` overrides the project's setting."""
+    """Render a project's outputs of these kinds. The options override the project's settings."""
     from heliograph.catalog import find
     from heliograph.catalog.stale_references import reject_stale_references
 
@@ -291,9 +323,10 @@ def _render_project(
         project_name = "" if settings.owns(entry.catalog) else settings.name
         for kind in kinds:
             if kind in entry.outputs:
+                is_plain = kind == "alerts" and (plain or entry.plain_alerts)
                 rendered = _render_or_fail(
                     click.get_current_context(),
-                    kind,
+                    "plain_alerts" if is_plain else kind,
                     document,
                     entry.outputs[kind],
                     licence or entry.licence,
