@@ -25,6 +25,7 @@ from heliograph.otel import Bridge
 from heliograph.store import DiskBuffer
 from heliograph.store.inspection import inspect_buffer
 from tests.support.cli import RunCli
+from tests.support.collectors import FakeCollector, Rotel
 from tests.support.exporting import configure_app, exporting, unreachable_endpoint
 from tests.support.plant import (
     PLANT_YAML,
@@ -349,6 +350,20 @@ def test_export_reports_corrupt_records(run_cli: RunCli, workdir: Path) -> None:
 
     assert result.exit_code == ExitCode.UNREACHABLE
     assert "corrupt" in result.stderr
+
+
+@pytest.mark.thorough
+@pytest.mark.usefixtures("orphaned_store")
+def test_send_delivers_the_other_files_if_one_is_truncated(run_cli: RunCli, workdir: Path) -> None:
+    os.truncate(segment_file(workdir, "logs"), 12)
+
+    with FakeCollector() as backend, Rotel(backend.endpoint(), "http", workdir) as rotel:
+        result = run_cli(
+            "buffer", "send", "spool", rotel.endpoint(), "--journal", "memory", "--json"
+        )
+        backend.wait_until(lambda: len(backend.spans) == 3)
+
+    assert json.loads(result.stdout)["sent"] == {"traces": 3, "metrics": 3, "logs": 0}
 
 
 @pytest.mark.medium
