@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 from pymodbus.exceptions import ModbusIOException
+from pymodbus.pdu import ExceptionResponse
 
 from heliograph.modboss import (
     AsyncDevice,
@@ -344,6 +345,81 @@ async def test_write_is_not_resent_after_the_link_has_closed(kind: str, route: s
 
     assert raised.value.doubt
     assert len(device.requests) == sent
+
+
+class Doser(Schema):
+    level = holding_register(0, "uint16", mode="rw")
+    dose = holding_register(5, "uint16", mode="w")
+
+
+@asynccontextmanager
+async def open_doser(kind: str, *responses: str | None) -> AsyncIterator[tuple[Any, list[int]]]:
+    """Yield a device, and the function codes that it has received.
+
+    It responds with these PDUs in turn, and then repeats the last one. None is a lost response.
+    """
+    functions: list[int] = []
+
+    def respond(request: bytes) -> list[bytes]:
+        pdu = responses[min(len(functions), len(responses) - 1)]
+        functions.append(request[7])
+        return [] if pdu is None else [mbap_frame(request, bytes.fromhex(pdu))]
+
+    async with (
+        raw_server(respond) as port,
+        open_client(kind, Tcp("127.0.0.1", port, TIMEOUT_S), retries=3) as client,
+        AsyncDevice(Doser, client) as doser,
+    ):
+        yield doser, functions
+
+
+@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
+@pytest.mark.parametrize("rejection", ["86 01", "86 02", "86 03", "86 06", "86 0a", "06 0005 0009"])
+@virtual_time
+async def test_resent_write_that_is_rejected_has_an_unknown_outcome(
+    kind: str, rejection: str
+) -> None:
+    async with open_doser(kind, None, rejection) as (doser, functions):
+        with pytest.raises(DeviceError) as raised:
+            await doser.write({"dose": 1})
+
+    assert raised.value.unknown == ("dose",)
+    assert functions == [6, 6]
+
+
+@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
+@pytest.mark.parametrize(("lost", "unknown"), [([], ()), ([None], ("dose",))])
+@virtual_time
+async def test_resend_is_detected_if_pymodbus_does_not_report_it(
+    kind: str, lost: list[None], unknown: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    # As before pymodbus 3.10, reading this attribute raises AttributeError.
+    monkeypatch.setattr(ExceptionResponse, "retries", property(fset=lambda *_: None), raising=False)
+    async with open_doser(kind, *lost, "86 03") as (doser, _):
+        with pytest.raises(DeviceError) as raised:
+            await doser.write({"dose": 1})
+
+    assert raised.value.unknown == unknown
+
+
+@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
+@virtual_time
+async def test_resent_write_that_is_rejected_succeeds_if_it_reads_back(kind: str) -> None:
+    async with open_doser(kind, None, "86 06", "03 02 0007") as (doser, functions):
+        await doser.write({"level": 7})
+
+    assert functions == [6, 6, 3]
+
+
+@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
+@virtual_time
+async def test_write_that_is_rejected_without_a_resend_has_a_known_outcome(kind: str) -> None:
+    async with open_doser(kind, "86 06", "86 03") as (doser, functions):
+        with pytest.raises(DeviceError) as raised:
+            await doser.write({"dose": 1})
+
+    assert (raised.value.unknown, raised.value.not_written) == ((), ("dose",))
+    assert functions == [6, 6]  # a busy device has not executed it, so it is retried
 
 
 # -- Validation ------------------------------------------------------------------------------------
