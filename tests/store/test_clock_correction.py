@@ -3,8 +3,10 @@
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +23,7 @@ from heliograph.store.inspection import requests
 from heliograph.testing import FrozenClock
 from tests.store.gauge_points import GAUGE_FRAME, decode_points, encode_attributes, encode_point
 from tests.store.support import deliver_requests
+from tests.support.system_clock import CLOCK_STEPS, DAY_S, SystemClock
 
 YEAR = 365 * 86400 * 10**9
 
@@ -96,7 +99,7 @@ def test_timestamps_from_before_the_clock_was_set_are_corrected(
     assert sorted(delivered) == [1, 2, 3, 4]
     assert all(started_ns <= item <= time.time_ns() for item in delivered.values())
     assert {time_ns for item in exported for _, time_ns, _ in item} == set(delivered.values())
-    assert "The clock was set. The timestamps of buffered data are corrected." in caplog.messages
+    assert "The clock was set. Buffered OTLP timestamps are corrected." in caplog.messages
 
 
 @pytest.mark.medium
@@ -239,3 +242,59 @@ def test_correct_timestamps_from_before_a_reboot_are_not_shifted(
     store.close()
 
     assert delivered == pytest.approx({1: started_ns, 2: started_ns}, abs=10**9)
+
+
+# -- Expiry ----------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("interruption", ["none", "restart", "reboot"])
+@pytest.mark.parametrize(("error_before_s", "error_after_s"), CLOCK_STEPS)
+def test_setting_the_clock_expires_no_reading(
+    error_before_s, error_after_s, interruption, disk_buffer, monkeypatch
+):
+    system = SystemClock(monkeypatch, error_before_s)
+    store = Store(disk_buffer)
+    read(store, 1)
+    store.commit()
+    if interruption != "none":
+        store.close()
+    system.error_s = error_after_s
+    if interruption == "reboot":
+        system.reboot()
+    if interruption != "none":
+        store = Store(disk_buffer)
+
+    with closing(store):
+        read(store, 2)
+        store.commit()
+        store._expire()
+        assert sorted(value for value, _ in drain(store)) == [1, 2]
+
+
+@pytest.mark.parametrize(
+    ("error_s", "downtime_days", "uptime_days", "expected"),
+    [(0, 29, 0, [1]), (0, 31, 0, []), (1, 31, 29, [1]), (1, 0, 31, [])],
+)
+def test_reading_from_an_earlier_boot_expires_once_it_is_certainly_too_old(
+    error_s, downtime_days, uptime_days, expected, disk_buffer, monkeypatch
+):
+    system = SystemClock(monkeypatch, error_s)
+    with closing(Store(disk_buffer)) as store:
+        read(store, 1)
+    system.reboot(downtime_days * DAY_S)
+    system.advance(uptime_days * DAY_S)
+
+    with closing(Store(disk_buffer)) as store:
+        store._expire()
+        assert [value for value, _ in drain(store)] == expected
+
+
+def test_backlog_from_1970_is_left_to_a_process_that_sends_its_signal(disk_buffer, tmp_path):
+    with closing(Store(disk_buffer)) as store:
+        read(store, 1)
+    for path in tmp_path.glob("buffer/1/*"):
+        os.utime(path, (30, 30))
+
+    with closing(Store(disk_buffer, signals=["logs"])) as store:
+        store.inherit()
+        assert store.waiting("metrics").items == 0

@@ -72,7 +72,7 @@ def test_backlog_of_a_signal_that_no_process_sends_expires(
     leave_backlog(settings)
     for path in tmp_path.glob("buffer/1/*"):
         os.utime(path, (0, 0))
-    monkeypatch.setattr(clock_correction, "age", lambda *_: settings.age + 1)
+    monkeypatch.setattr(clock_correction, "age", lambda *_, **__: settings.age + 1)
 
     with closing(Store(settings, signals=["metrics"])) as store:
         store._expire()

@@ -56,14 +56,17 @@ def is_plausible(time_ns: int) -> bool:
     return time_ns >= _MIN_PLAUSIBLE_TIME_NS
 
 
-def age(time_ns: int, uptime_s: float, boot: bytes) -> float:
+def age(time_ns: int, uptime_s: float = 0.0, boot: bytes = b"", *, synced: bool = True) -> float:
     """Return the age in seconds of a timestamp that was taken at uptime `uptime_s` of `boot`.
 
-    Within the same boot, the uptime is used, because the clock may have been set since.
+    Within the same boot, the uptime is used, because the clock may have been set since. Across
+    boots, the clock must have been synchronized then (`synced`) and now. Otherwise, the age is
+    only known to be at least the current uptime.
     """
     if boot == BOOT_ID:
         return uptime() - uptime_s
-    return (time.time_ns() - time_ns) / 1e9 if is_plausible(time_ns) else 0.0
+    age_s = (time.time_ns() - time_ns) / 1e9 if is_plausible(time_ns) else 0.0
+    return age_s if synced and _is_synchronized() else min(age_s, uptime())
 
 
 # Only available on Linux.
@@ -119,7 +122,7 @@ class ClockWatch:
             offset_ns, now = step_since(self._boot_time), time.monotonic()
             self._boot_time = unsynchronized_boot_time()
             if offset_ns:
-                _log.warning("The clock was set. The timestamps of buffered data are corrected.")
+                _log.warning("The clock was set. Buffered OTLP timestamps are corrected.")
                 self._last_step = offset_ns, now + self._mixed_window_s
             return self._last_step[0] if now < self._last_step[1] else 0
 

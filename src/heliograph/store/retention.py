@@ -372,4 +372,4 @@ class Retention:
 
         The latter cleans up after a signal that no process exports anymore.
         """
-        return signal in self._signals or time.time() - path.stat().st_mtime > self._settings.age
+        return signal in self._signals or clock.age(path.stat().st_mtime_ns) > self._settings.age
