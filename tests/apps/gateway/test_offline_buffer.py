@@ -22,7 +22,8 @@ from heliograph.apps.gateway.mqtt.offline_buffer import OfflineBuffer
 from heliograph.store import DiskBuffer
 from heliograph.testing import capture
 from tests.support.mqtt import Broker, Subscriber
-from tests.support.virtual_time import virtual_time
+from tests.support.system_clock import CLOCK_STEPS, DAY_S, UNSET_S, SystemClock
+from tests.support.virtual_time import real_time, virtual_time
 from tests.support.waiting import async_wait_until
 
 
@@ -88,7 +89,7 @@ def test_readings_are_replayed_once_and_in_order(
     add(3)  # the next file, and the clock was set back
 
     limits = resource.getrlimit(resource.RLIMIT_FSIZE)
-    [size] = {path.stat().st_size for path in own_directory(tmp_path).glob("*5001.jsonl")}
+    [size] = {path.stat().st_size for path in own_directory(tmp_path).glob("*5001-*.jsonl")}
     resource.setrlimit(resource.RLIMIT_FSIZE, (size + 9, limits[1]))  # only part of a line fits
     try:
         add(4)
@@ -386,3 +387,135 @@ async def test_unusable_lock_file_is_reported_and_own_readings_are_replayed(
 
     assert drain(buffer) == [9]
     assert "mqtt.lock" in caplog.text
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("is_adopted", [False, True])
+@virtual_time
+async def test_truncated_file_loses_only_its_incomplete_readings(
+    tmp_path: Path, *, is_adopted: bool
+) -> None:
+    path = write_legacy_file(tmp_path, "meter", "meter", "meter")
+    content = path.read_bytes()
+    path.unlink()
+    if not is_adopted:
+        path = own_directory(tmp_path) / path.name
+        path.parent.mkdir()
+    ends = [offset for offset, byte in enumerate(content) if byte == ord("\n")]
+
+    for length in range(len(content) + 1):
+        path.write_bytes(content[:length])
+        buffer = open_buffer(tmp_path)
+        buffer.add("meter", {"values": {"energy": 9}})
+        await buffer.prepare_replay(["meter"])
+
+        complete = [energy for energy, end in enumerate(ends) if end <= length]
+        assert drain(buffer) == [*complete, 9], length
+        assert not open_buffer(tmp_path).has_previous_run, length
+
+
+# -- Setting the clock -----------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("interruption", ["none", "restart", "reboot"])
+@pytest.mark.parametrize(("error_before_s", "error_after_s"), CLOCK_STEPS)
+@real_time
+async def test_setting_the_clock_neither_drops_nor_reorders_readings(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    error_before_s: float,
+    error_after_s: float,
+    interruption: str,
+) -> None:
+    system = SystemClock(monkeypatch, error_before_s)
+    buffer = open_buffer(tmp_path)
+    buffer.add("meter", {"values": {"energy": 1}})
+    system.error_s = error_after_s
+    buffer.add("meter", {"values": {"energy": 2}})
+    if interruption == "reboot":
+        system.reboot()
+    if interruption != "none":
+        buffer = open_buffer(tmp_path)
+    buffer.add("meter", {"values": {"energy": 3}})
+    await buffer.prepare_replay(["meter"])
+
+    assert (drain(buffer), buffer.lost) == ([1, 2, 3], 0)
+
+
+@pytest.mark.parametrize(("error_before_s", "error_after_s"), CLOCK_STEPS)
+@real_time
+async def test_readings_expire_on_time_after_the_clock_was_set(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, error_before_s: float, error_after_s: float
+) -> None:
+    system = SystemClock(monkeypatch, error_before_s)
+    for energy in (1, 2):
+        open_buffer(tmp_path).add("meter", {"values": {"energy": energy}})
+        system.error_s = error_after_s
+        system.advance(16 * DAY_S)
+    buffer = open_buffer(tmp_path)
+    await buffer.prepare_replay(["meter"])
+
+    assert (drain(buffer), buffer.lost) == ([2], 1)
+
+
+@pytest.mark.parametrize("is_legacy", [False, True])
+@pytest.mark.parametrize(
+    ("error_s", "downtime_days", "uptime_days", "expected"),
+    [(0, 29, 0, [0]), (0, 31, 0, []), (1, 31, 29, [0]), (1, 0, 31, [])],
+)
+@real_time
+async def test_reading_from_an_earlier_boot_expires_once_it_is_certainly_too_old(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    error_s: float,
+    downtime_days: int,
+    uptime_days: int,
+    expected: list[int],
+    *,
+    is_legacy: bool,
+) -> None:
+    system = SystemClock(monkeypatch, error_s)
+    if is_legacy:
+        write_legacy_file(tmp_path, "meter")
+    else:
+        open_buffer(tmp_path).add("meter", {"values": {"energy": 0}})
+    system.reboot(downtime_days * DAY_S)
+    system.advance(uptime_days * DAY_S)
+    buffer = open_buffer(tmp_path)
+    await buffer.prepare_replay(["meter"])
+
+    assert drain(buffer) == expected
+
+
+@pytest.mark.parametrize("name", [f"{30 * 10**9:020}.jsonl", "copy.jsonl"], ids=["1970", "no time"])
+@real_time
+async def test_file_of_unknown_age_is_replayed(tmp_path: Path, name: str) -> None:
+    path = write_legacy_file(tmp_path, "meter")
+    path.rename(path.with_name(name))
+    buffer = open_buffer(tmp_path)
+    await buffer.prepare_replay(["meter"])
+
+    assert drain(buffer) == [0]
+
+
+@pytest.mark.medium
+@real_time
+async def test_backlog_reaches_the_broker_after_the_clock_was_set(
+    tmp_path: Path, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(publisher, "_REPLAY_DELAY_S", 0)
+    system = SystemClock(monkeypatch, UNSET_S)
+    instance = create_publisher(tmp_path / "gateway.yaml", broker=broker.url)
+    for energy in range(75):
+        if energy == 30:
+            system.error_s = 0
+        instance.take(DeviceReading("meter", time.time_ns(), {"energy": energy}))
+
+    topic = "heliograph/meter/missed"
+    with Subscriber(broker) as subscriber:
+        task = asyncio.create_task(instance.run())
+        await async_wait_until(lambda: len(subscriber.payloads(topic)) >= 75)
+        task.cancel()
+        await asyncio.wait({task})
+
+    assert [payload["values"]["energy"] for payload in subscriber.payloads(topic)] == [*range(75)]

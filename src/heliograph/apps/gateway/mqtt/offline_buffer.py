@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import json
+import re
 import time
 from collections import Counter
 from collections.abc import Collection
@@ -19,6 +20,7 @@ from heliograph.apps.gateway.mqtt.buffer_directory import (
     find_adoptable_files,
     lock_directory,
 )
+from heliograph.store import clock_correction as clock
 
 if TYPE_CHECKING:
     from heliograph.store import DiskBuffer
@@ -32,6 +34,9 @@ a file at a time, and each eviction scans the directory, so files must be neithe
 _RETRY_DELAY_S: Final = 1.0
 """The delay before retrying after a disk write has failed."""
 _SUFFIX: Final = ".jsonl"
+_FILE_STEM: Final = re.compile(r"(\d+)(?:-(\d+)-([0-9a-f]{16})(-unsynced)?)?")
+"""When a file was created: the time in nanoseconds and, after 0.6.0, the uptime in seconds, the
+boot ID and the clock's state, which reveal the file's age even if the clock has been set since."""
 
 Reading: TypeAlias = tuple[str, dict[str, Any]]
 """A device name and its state payload."""
@@ -58,10 +63,11 @@ class OfflineBuffer:
         self._written_readings = 0
         self._written_bytes = 0
         self._rotated_at = 0.0
-        self._newest_name_ns = 0
-        """The timestamp in the newest file's name, in nanoseconds since the epoch."""
         self._undeletable: set[Path] = set()
         """Files that were delivered but can't be deleted, for example on a read-only disk."""
+        stems = (_FILE_STEM.fullmatch(path.stem) for path in self._files())
+        self._newest_name_ns = max((int(stem[1]) for stem in stems if stem), default=0)
+        """The timestamp in the newest file's name, in nanoseconds since the epoch."""
         adoptable = [] if directory is None else find_adoptable_files(directory)
         self.has_previous_run: bool = bool(self._files() or adoptable)
         """Whether a previous run may have left readings. Counting them would take too long."""
@@ -98,7 +104,7 @@ class OfflineBuffer:
                 self._evict(self._directory, self._settings)
                 # Keep the names in order even if the clock was set back.
                 self._newest_name_ns = max(time.time_ns(), self._newest_name_ns + 1)
-                self._path = self._directory / f"{self._newest_name_ns:020}{_SUFFIX}"
+                self._path = self._directory / _name_file(self._newest_name_ns)
                 self._written_readings = self._written_bytes = 0
                 self._rotated_at = now
             self._directory.mkdir(parents=True, exist_ok=True)
@@ -193,13 +199,12 @@ class OfflineBuffer:
         return sorted(set(paths) - self._undeletable)
 
     def _evict(self, directory: Path, settings: DiskBuffer) -> None:
-        oldest = f"{max(0, time.time_ns() - round(settings.age * 1e9)):020}"
         size = dropped = 0
         files = sorted(directory.glob(f"*{_SUFFIX}"), reverse=True)
         self._check_files(files)
         for path in files:
             size += path.stat().st_size
-            if size > settings.size or path.name < oldest:
+            if size > settings.size or _file_age(path) > settings.age:
                 dropped += path.read_bytes().count(b"\n")
                 path.unlink()
                 del self._saved[path.name]
@@ -215,6 +220,19 @@ class OfflineBuffer:
     def _report_dropped(self, count: int, reason: str) -> None:
         self.lost += count
         READINGS_DROPPED.execute({"readings": count}, {"drop_reason": reason})
+
+
+def _name_file(time_ns: int) -> str:
+    clock_state = "-unsynced" if clock.unsynchronized_boot_time() else ""
+    return f"{time_ns:020}-{clock.uptime():.0f}-{clock.BOOT_ID.hex()}{clock_state}{_SUFFIX}"
+
+
+def _file_age(path: Path) -> float:
+    """Return the seconds since a file was created, or 0 if its name doesn't reveal that."""
+    if (stem := _FILE_STEM.fullmatch(path.stem)) is None:
+        return 0.0
+    time_ns, uptime_s, boot, unsynced = stem.groups(default="")
+    return clock.age(int(time_ns), int(uptime_s or 0), bytes.fromhex(boot), synced=not unsynced)
 
 
 def _append(path: Path, content: bytes) -> None:
