@@ -4,7 +4,8 @@
 `heliograph gateway` runs as a subprocess and polls 100 simulated Modbus TCP devices once per
 second. Each device has 40 registers, and every value changes on every poll. The gateway exports
 traces, metrics and logs over OTLP/HTTP, with the disk buffer enabled. After a 10-second warm-up, it
-is measured for 30 seconds:
+is measured for 30 seconds. It runs on uvloop if that is installed, as it is for `make bench`, and
+the baseline runs on asyncio.
 
 - CPU is the user and system time of the process, as a percentage of one core. The baseline
   (`baseline.py`) polls an identical set of devices at the same time. The ratio comes from this
