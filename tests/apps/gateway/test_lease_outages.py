@@ -10,8 +10,21 @@ import pytest
 from heliograph.apps.gateway import owner
 from heliograph.modboss.virtual import ApplyAfter, Close, Refuse, Round, Silence
 from heliograph.testing import capture
-from tests.support.gateway import gateway_with_device, run_cluster, run_gateway, serve_device
-from tests.support.shared_line import PATH_UNAVAILABLE, TARGET_FAILED, WRITE_REGISTER, SharedLine
+from tests.support.faulty_network import Host, faulty_network
+from tests.support.gateway import (
+    gateway_with_device,
+    proxy_entry,
+    run_cluster,
+    run_gateway,
+    serve_device,
+)
+from tests.support.shared_line import (
+    PATH_UNAVAILABLE,
+    TARGET_FAILED,
+    WRITE_REGISTER,
+    SharedLine,
+    call_proxy,
+)
 from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until
 
@@ -265,6 +278,32 @@ async def test_rewrite_of_a_command_is_only_retried_if_it_was_rejected(tmp_path,
         device.inject(fault, only="write", times=1)
         await asyncio.sleep(90)
         assert sum(bool(request.values) for request in device.requests) == 1 + attempts
+
+
+@long_virtual_time
+async def test_reset_of_an_idle_connection_restores_a_lost_value_but_repeats_no_command(tmp_path):
+    async def run(network):
+        writes = {"limit": lease(900), "command": lease(900)}
+        (tmp_path / "unit.yaml").write_text(DEVICE_FILE)
+        line = SharedLine()
+        async with line.serve("tcp") as url:
+            entry = {"address": url, "schema": "unit.yaml", "writes": writes}
+            entry["serve"] = [proxy_entry(writes=list(writes))]
+            async with run_gateway(tmp_path, {"devices": {"unit1": entry}}) as gateway:
+                await gateway.wait_for_device("unit1")
+                for address in (LIMIT, COMMAND):
+                    await call_proxy(gateway.proxy_port("unit1"), 1, WRITE_REGISTER, address, 20)
+                await asyncio.sleep(25.5)
+                line.registers[1, LIMIT] = DEFAULT
+                [connection] = network.connections("site", "site")
+                connection.reset()
+                connection.peer.reset()
+                await asyncio.sleep(40)
+        assert line.value(1, LIMIT) == 20
+        assert commands(line) == [20]
+
+    with faulty_network() as network:
+        await Host("site").run(asyncio.create_task, run(network))
 
 
 # -- Giving up ------------------------------------------------------------------------------------

@@ -7,10 +7,12 @@ from contextlib import asynccontextmanager, suppress
 
 import pytest
 
-from heliograph.modboss import DeviceError, GatewayPathError, Link, transport_from_url
+from heliograph.modboss import DeviceError, GatewayPathError, Link, Schema, transport_from_url
 from heliograph.modboss.links.restarts import Restart, RestartDetector
+from heliograph.modboss.virtual import Reset, VirtualDevice, VirtualServer
 from tests.support.shared_line import PATH_UNAVAILABLE, TARGET_FAILED, SharedLine
-from tests.support.virtual_time import virtual_time
+from tests.support.virtual_time import real_time, virtual_time
+from tests.support.waiting import async_wait_until
 
 UNITS = (1, 2, 3, 4)
 
@@ -148,3 +150,23 @@ def test_only_a_failed_connection_is_an_outage(previous_end, attempts, restart):
     detector.record_response(1)
     assert detector.detect(1, 100) is restart
     assert detector.detect(1, 300) is Restart.NONE
+
+
+@pytest.mark.parametrize(
+    ("is_idle", "restart"), [(True, Restart.UNOBSERVED), (False, Restart.ASSUMED)]
+)
+@real_time
+async def test_reset_is_only_an_outage_during_a_request(tmp_path, is_idle, restart):
+    (tmp_path / "unit.yaml").write_text("holding_registers: {power: {address: 0}}")
+    device = VirtualDevice(Schema.from_file(tmp_path / "unit.yaml"))
+    async with VirtualServer(device) as server, Link(server.transport) as link:
+        await read(link, 1, 1)
+        since_ns = time.monotonic_ns()
+        if is_idle:
+            server.drop_connections()
+        else:
+            device.inject(Reset(), times=1)
+            await read(link, 1)
+        await async_wait_until(lambda: not link.connected)
+        await read(link, 1)
+        assert link.detect_restart(1, since_ns) is restart

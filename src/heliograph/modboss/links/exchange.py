@@ -77,6 +77,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             between requests.
         requests: The number of requests sent.
         responses: The number of requests that got a response. A broadcast counts as one.
+        was_reset_while_idle: Whether the peer reset the connection with no request in flight.
         echo: Detects whether the line echoes transmitted bytes.
         activity: Tracks whether a unit is transmitting, or None if this is not a serial port.
     """
@@ -92,6 +93,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self.timeout: float = transport.timeout
         self.requests: int = 0
         self.responses: int = 0
+        self.was_reset_while_idle: bool = False
         self.echo: EchoFilter = EchoFilter(
             echoes=getattr(transport, "local_echo", False) or None,
             is_rtu=transport.framing == "rtu",
@@ -201,6 +203,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         if self.transport is None:
             return  # it was closed on this side
         self.transport = None
+        self.was_reset_while_idle = isinstance(exc, ConnectionResetError) and self._on_done is None
         self._fail(
             LinkLostError(
                 f"{self._endpoint}: the connection was lost before the response arrived"

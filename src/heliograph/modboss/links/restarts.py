@@ -3,7 +3,7 @@
 
 Modbus doesn't report restarts. A link assumes one in these cases, and in no others:
 
-1.  The connection was reset, or connecting failed. This applies to every unit.
+1.  The connection was reset during a request, or connecting failed. This applies to every unit.
 2.  Three consecutive requests to the unit went unanswered. Fewer may just be lost frames.
 3.  The whole line was silent: three consecutive requests to at least two units went unanswered, and
     each of these units answered its next request. This applies to every unit, because the requests
@@ -39,7 +39,7 @@ class Restart(enum.Enum):
     """The unit has yet to respond, or other units have yet to show whether the line was down."""
     UNOBSERVED = enum.auto()
     """The link has seen no outage, but could have missed one: it had not connected yet, or the
-    device had closed the connection, which it may do when it restarts or when it is idle."""
+    device had closed the connection or reset it while idle, which it may also do in a restart."""
 
 
 class RestartDetector:
