@@ -136,6 +136,19 @@ async def test_two_lost_frames_do_not_undo_an_operators_change(tmp_path):
 
 
 @long_virtual_time
+async def test_expiry_keeps_a_value_that_an_operator_has_just_changed(tmp_path):
+    async with gateway_on_line(tmp_path, {"limit": lease(27)}) as (gateway, line):
+        await gateway.write("unit1", limit=10)
+        await asyncio.sleep(26)
+        line.registers[1, LIMIT] = 20
+        with capture("gateway.write.*") as events:
+            await asyncio.sleep(30)
+
+    assert line.value(1, LIMIT) == 20
+    assert events.names == ["gateway.write.overruled"]
+
+
+@long_virtual_time
 async def test_default_is_remembered_although_the_safe_value_was_written_unread(tmp_path):
     async with gateway_on_line(tmp_path, {"limit": lease(120)}, every=10) as (gateway, line):
         line.registers[1, LIMIT] = DEFAULT
@@ -347,6 +360,21 @@ async def test_abandoned_value_is_not_restored_to_its_new_register(tmp_path, nam
         writes = line.executed(1, WRITE_REGISTER, address + 1)
     assert abandoned(events) == [(name, "20", "6")]
     assert [request.number for request in writes] == [SAFE]
+
+
+@long_virtual_time
+async def test_new_register_of_an_abandoned_value_is_not_taken_for_an_operators(tmp_path):
+    (tmp_path / "moved.yaml").write_text(DEVICE_FILE.replace("address: 10", "address: 11"))
+    async with gateway_on_line(tmp_path, {"limit": lease(900)}) as (gateway, line):
+        await gateway.write("unit1", limit=20)
+        await asyncio.sleep(22)
+        line.dead.add(1)
+        gateway.config["devices"]["unit1"]["schema"] = "moved.yaml"
+        gateway.reload()
+        await asyncio.sleep(1)
+        line.dead.clear()
+        await asyncio.sleep(30)
+    assert line.value(1, LIMIT + 1) == SAFE
 
 
 @long_virtual_time

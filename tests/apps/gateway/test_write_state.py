@@ -231,7 +231,39 @@ def test_lease_outlasts_its_rewrites(current, restart):
     point = replace(check(leased(3000), 3000, 10).point, rewrites=write_state.MAX_REWRITES)
     step = check(point, current, 20, restart=restart)
     assert (step.point, step.action) == (point, Action.REFUSE)
-    assert check(point, current, 60).action is Action.REVERT
+    assert check(point, current, 60, restart=restart).action is Action.REVERT
+
+
+@pytest.mark.parametrize("rule", [LEASE, replace(LEASE, repeats=True)])
+@pytest.mark.parametrize("rewrites", [0, write_state.MAX_REWRITES])
+def test_expired_lease_is_given_up_if_another_client_has_changed_the_value(rule, rewrites):
+    point = replace(check(leased(3000), 3000, 10).point, rewrites=rewrites)
+    step = check(point, FOREIGN_VALUE, 60, rule)
+    assert (step.action, step.point.until) == (Action.GIVE_UP, 0)
+    assert point.at < step.point.at < START + 1, "it must not replace a peer's later lease"
+
+
+@pytest.mark.parametrize(
+    ("changes", "current", "options"),
+    [
+        pytest.param({}, None, {}, id="failed read"),
+        pytest.param({}, INITIAL, {}, id="previous value"),
+        pytest.param({"rounded": 2000}, 2990, {}, id="closer rounding"),
+        pytest.param({"settles_at": START + 75}, FOREIGN_VALUE, {}, id="settling"),
+        pytest.param({"settles_at": START + 65}, FOREIGN_VALUE, {}, id="first read-back"),
+        pytest.param({"gateway": "g2"}, FOREIGN_VALUE, {}, id="failover"),
+        pytest.param({}, FOREIGN_VALUE, {"restart": Restart.ASSUMED}, id="outage"),
+        pytest.param({}, FOREIGN_VALUE, {"restart": Restart.UNDECIDED}, id="possible outage"),
+        pytest.param({}, FOREIGN_VALUE, {"restart": Restart.UNOBSERVED}, id="unobserved period"),
+        pytest.param({}, FOREIGN_VALUE, {"rule": replace(LEASE, timer="seconds")}, id="timer"),
+        pytest.param({}, FOREIGN_VALUE, {"rule": replace(LEASE, repeats=True)}, id="late feed"),
+    ],
+)
+def test_expired_lease_is_reverted_if_the_reading_has_another_explanation(
+    changes, current, options
+):
+    point = replace(check(leased(3000), 3000, 10).point, **changes)
+    assert check(point, current, 70, **options).action is Action.REVERT
 
 
 def test_safe_value_is_only_reported_as_a_reset_before_the_lease_expires():

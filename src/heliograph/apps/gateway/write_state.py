@@ -32,6 +32,7 @@ device's current value, which is None if it is unknown, and returns the next sta
     LEASED     a reload failed to write `safe`         expire          EXPIRED
     LEASED     the device lost the value               check           LEASED, after a rewrite
     LEASED     another client changed the value        check           IDLE
+    EXPIRED    another client changed the value        check           IDLE
     EXPIRED    the device confirmed the safe value     mark_reverted   REVERTED
     REVERTED   a watchdog's safe value is changed      check           REVERTED, after a write
     REVERTED   time passes, or another client writes   check           IDLE
@@ -521,6 +522,10 @@ def check(
     phase = point.phase(now)
     if phase is Phase.IDLE:
         return step
+    policy = _repair_policy(point, rule, gateway, restart)
+    is_undisturbed = policy.responsible and restart is Restart.NONE
+    if phase is Phase.EXPIRED and is_undisturbed and _is_overruled(step, rule, current, now):
+        return Step(replace(step.point, until=0.0, at=_next_version(step.point)), Action.GIVE_UP)
     if _is_revert_due(point, rule, now):
         return replace(step, action=Action.REVERT)
     lease_removed = rule is None or rule.lease is None
@@ -530,7 +535,6 @@ def check(
     elif not step.point.settling and step.adjustment is None:
         return Step(replace(step.point, until=0.0))
 
-    policy = _repair_policy(point, rule, gateway, restart)
     if not (readable or policy.repeats):
         return _check_write_only(step.point, rule, now, policy, restart)
     if _is_outcome_unexpected(point, step, restart):
@@ -599,6 +603,17 @@ def _check_write_only(
     if refusal is not None:
         return Step(point, Action.REFUSE, refusal=refusal)
     return _restore(point, now, repeats=False, readable=False)
+
+
+def _is_overruled(step: Step, rule: WriteRule | None, current: Any, now: float) -> bool:
+    """Return whether only another client explains the reading at the end of a lease."""
+    point = _correct_rounding(step, current).point
+    # The device's timer ends with the lease, and its watchdog may have fired if this check is late.
+    is_late = now > point.until + WATCHDOG_INTERVAL_S
+    if rule is not None and (rule.timer is not None or (rule.repeats and is_late)):
+        return False
+    is_familiar = point.matches(current) or point.is_fallback(current)
+    return current is not None and not point.settling and not is_familiar
 
 
 def _is_revert_due(point: SetPoint, rule: WriteRule | None, now: float) -> bool:
