@@ -95,6 +95,7 @@ class SetPointStore:
         if abs(offset_s) >= write_state.MIN_CLOCK_OFFSET_S:
             self._boot_time += offset_s
             self._points = {key: point.shift_clock(offset_s) for key, point in self._points.items()}
+            self._clock_skews_s.clear()
             self._committed.clear()
             self._dirty = bool(self._points)
         return now
@@ -187,7 +188,7 @@ class SetPointStore:
 
         Args:
             message: The set point, with its sender's name and the time at which it was sent.
-            delayed: Whether the message may have been queued during an outage.
+            delayed: Whether the message may have been queued during an outage or a stall.
 
         Raises:
             ValueError: The message is not a valid set point, or the local rule forbids its safe
@@ -199,7 +200,9 @@ class SetPointStore:
         skew_s = now - (to_finite_float(message.get("now")) or now)
         if delayed:
             # If its age were taken for skew, an outdated value would replace all later ones.
-            skew_s = min(skew_s, self._clock_skews_s.get(sender, 0.0))
+            measured_s = self._clock_skews_s.get(sender, 0.0)
+            was_sender_clock_set = measured_s > skew_s + write_state.MIN_CLOCK_OFFSET_S
+            skew_s = min(skew_s, 0.0 if was_sender_clock_set else measured_s)
         else:
             self._clock_skews_s[sender] = skew_s
         point = SetPoint.from_message(message).shift_clock(skew_s)
