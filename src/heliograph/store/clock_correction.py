@@ -78,6 +78,12 @@ def _is_synchronized() -> bool:
     return _adjtimex is None or _adjtimex(ctypes.create_string_buffer(512)) != _ADJTIMEX_TIME_ERROR
 
 
+def is_known_to_be_synchronized() -> bool:
+    """Return whether the system confirms that the clock is synchronized. A sandbox may not."""
+    state = -1 if _adjtimex is None else _adjtimex(ctypes.create_string_buffer(512))
+    return 0 <= state < _ADJTIMEX_TIME_ERROR and is_plausible(time.time_ns())
+
+
 def _boot_time() -> int:
     """Return the boot time according to the wall clock, which changes when the clock is set."""
     return time.time_ns() - round(uptime() * 1e9)

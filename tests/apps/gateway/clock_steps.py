@@ -3,12 +3,17 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
+from pathlib import Path
 from unittest.mock import patch
 
 DAY_S = 86_400
+# What `adjtimex` returns if the clock is synchronized, and if it is not.
+TIME_OK = 0
+TIME_ERROR = 5
 
 
 @contextmanager
@@ -25,3 +30,10 @@ def wall_clock_step(seconds: float) -> Iterator[None]:
 def next_midnight() -> AbstractContextManager[None]:
     """Step the wall clock to the start of the next UTC day, when daily write limits are reset."""
     return wall_clock_step(DAY_S - time.time() % DAY_S)
+
+
+def change_stored_boot(path: Path) -> None:
+    """Make a state file of leases look as if it was saved before a reboot, if it has a boot ID."""
+    document = json.loads(path.read_text())
+    if "boot" in document:
+        path.write_text(json.dumps({**document, "boot": "an earlier one"}))

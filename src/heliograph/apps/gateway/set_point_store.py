@@ -29,8 +29,8 @@ from heliograph.apps.gateway.exception_codes import (
     RefusedError,
 )
 from heliograph.apps.gateway.write_reports import report_abandonment
-from heliograph.apps.gateway.write_state import Plan, SetPoint
-from heliograph.store.clock_correction import uptime
+from heliograph.apps.gateway.write_state import Plan, SetPoint, predates_undated_lease
+from heliograph.store.clock_correction import BOOT_ID, is_known_to_be_synchronized, uptime
 
 Key: TypeAlias = tuple[str, str]
 """A device name and a mapping name."""
@@ -197,7 +197,8 @@ class SetPointStore:
         # Correct for clock skew between the two gateways.
         now = self.now()
         sender = str(message.get("from"))
-        skew_s = now - (to_finite_float(message.get("now")) or now)
+        sent_at = to_finite_float(message.get("now")) or now
+        skew_s = now - sent_at
         if delayed:
             # If its age were taken for skew, an outdated value would replace all later ones.
             measured_s = self._clock_skews_s.get(sender, 0.0)
@@ -205,10 +206,13 @@ class SetPointStore:
             skew_s = min(skew_s, 0.0 if was_sender_clock_set else measured_s)
         else:
             self._clock_skews_s[sender] = skew_s
-        point = SetPoint.from_message(message).shift_clock(skew_s)
+        sent = SetPoint.from_message(message)
+        point = sent.shift_clock(skew_s)
         rule = self.find_rule(point)
         local = self._points.get(point.key)
-        if rule is None or (local is not None and local.at >= point.at):
+        if rule is None or (local is not None and predates_undated_lease(sent, local, sent_at)):
+            return
+        if local and local.at >= point.at and not predates_undated_lease(local, point, now):
             return
         point = write_state.apply_rule(point, rule)
         has_foreign_safe_value = point.until and rule.safe is None  # a local one is validated
@@ -238,7 +242,8 @@ class SetPointStore:
 
     async def _save(self) -> None:
         async with self._save_lock:
-            document = {"version": 1, "set_points": [point.to_message() for point in self]}
+            records = [point.to_message() for point in self]
+            document = {"version": 1, "boot": BOOT_ID.hex(), "set_points": records}
             content = json.dumps(document, indent=1).encode()
             await asyncio.to_thread(write_bytes, self._path, content)
 
@@ -280,10 +285,15 @@ class SetPointStore:
                 self._abandoned.append((None, f"{self._path} has an invalid record"))
         # A timestamp in the future means that the clock was set back while the gateway was down.
         offset_s = min(0.0, time.time() - max((point.at for point in points), default=0.0))
+        doubt = _find_clock_doubt(document.get("boot"), offset_s)
+        self._dirty = bool(points)  # the next start needs this boot's ID, and the expiries below
         for point in points:
-            shifted = point.shift_clock(offset_s)
+            shifted = (write_state.forget_age(point) if doubt else point).shift_clock(offset_s)
             self._points[point.key] = write_state.apply_rule(shifted, self.find_rule(point))
-            if point.until and not point.reverted and point.device not in self._config().devices:
+            if point.owes_safe_value and doubt:
+                text = "the lease on %s of %s counts as expired, because its age is unknown: %s"
+                _log.warning(text, point.mapping, point.device, doubt)
+            if point.owes_safe_value and point.device not in self._config().devices:
                 _log.warning(
                     "can't end the lease on %s of %s, because that device is no longer configured; "
                     "it may still hold %s instead of the safe value %s",
@@ -293,3 +303,13 @@ class SetPointStore:
                     point.safe,
                 )
                 self._abandoned.append((point, "the device is no longer configured"))
+
+
+def _find_clock_doubt(boot: object, offset_s: float) -> str | None:
+    """Return why the clock can't tell the age of a state file's records, or None if it can."""
+    if offset_s <= -write_state.MIN_CLOCK_OFFSET_S:
+        return "the clock is earlier than the stored record"
+    # Earlier releases stored no boot ID, and an upgrade must not end their leases.
+    if boot not in (None, BOOT_ID.hex()) and not is_known_to_be_synchronized():
+        return "the system may have rebooted, and its clock is not known to be synchronized"
+    return None

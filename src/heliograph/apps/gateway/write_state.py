@@ -30,6 +30,7 @@ device's current value, which is None if it is unknown, and returns the next sta
     any        that write didn't reach the device      roll_back       the one before
     LEASED     time passes                                             EXPIRED
     LEASED     a reload failed to write `safe`         expire          EXPIRED
+    LEASED     its age is unknown after a restart      forget_age      EXPIRED
     LEASED     the device lost the value               check           LEASED, after a rewrite
     LEASED     another client changed the value        check           IDLE
     EXPIRED    another client changed the value        check           IDLE
@@ -72,6 +73,8 @@ _MAX_READ_BACK_DELAY_S: Final = 60.0
 """How long a value without a lease is read back. Later readings say little about the write."""
 _INDEFINITE_S: Final = 1e9
 """How long the safe value is rewritten to a device with a watchdog: in effect, until replaced."""
+_UNKNOWN_AGE_S: Final = 2e10
+"""How far a record of unknown age is backdated, so that it precedes the others on any clock."""
 _SECONDS_PER_DAY: Final = 86400
 _OUTDATED_COPY: Final = "another gateway wrote it, and may have changed it since"
 
@@ -202,6 +205,16 @@ class SetPoint:
         """Whether a reading may not show the latest change yet."""
         return self.settling and not self.applied
 
+    @property
+    def owes_safe_value(self) -> bool:
+        """Whether there is a lease, running or expired, that has yet to end in the safe value."""
+        return bool(self.until) and not self.reverted
+
+    @property
+    def has_unknown_age(self) -> bool:
+        """Whether `forget_age` has backdated this record."""
+        return self.at < -_UNKNOWN_AGE_S / 2
+
     def phase(self, now: float) -> Phase:
         """Return the state of the lease."""
         if not self.until:
@@ -234,7 +247,7 @@ class SetPoint:
             self,
             until=self.until + offset_s if self.until else 0.0,
             settles_at=self.settles_at + offset_s if self.settles_at else 0.0,
-            at=self.at + offset_s,
+            at=self.at if self.has_unknown_age else self.at + offset_s,
         )
 
 
@@ -383,6 +396,24 @@ def expire(point: SetPoint, now: float) -> SetPoint:
     return replace(point, until=min(point.until, now), at=_next_version(point, now))
 
 
+def forget_age(point: SetPoint) -> SetPoint:
+    """End the lease of a stored record of unknown age, and let current records supersede it."""
+    if not point.owes_safe_value:  # a safe value that is due takes precedence over this record
+        return replace(point, at=-_UNKNOWN_AGE_S)
+    at = point.at if point.has_unknown_age else math.floor(point.at) - _UNKNOWN_AGE_S
+    return replace(point, until=1.0, at=at)  # in the past on any clock; 0 would mean no lease
+
+
+def predates_undated_lease(point: SetPoint, undated: SetPoint, now: float) -> bool:
+    """Return whether `undated` is a lease of unknown age that `point` is too old to supersede.
+
+    The gateway that holds `point` may have been off when that lease began. Both `point` and `now`
+    are on its clock, which proves nothing if it hasn't reached the lease's original timestamp.
+    """
+    is_same_lease = point.owes_safe_value and point.value == undated.value
+    return not is_same_lease and 0 < point.at < undated.at + _UNKNOWN_AGE_S <= now
+
+
 def mark_sent(point: SetPoint, now: float) -> SetPoint:
     """Restart the settling time after a change was sent, since the request may have been slow."""
     if not point.settling:
@@ -415,7 +446,7 @@ def _start_change(
     )
 
 
-def _next_version(point: SetPoint, now: float = 0.0) -> float:
+def _next_version(point: SetPoint, now: float = -math.inf) -> float:
     """Return an `at` that supersedes `point`.
 
     Without `now`, it supersedes nothing else, such as a renewal on the other side of a partition.
@@ -455,8 +486,7 @@ def settle(point: SetPoint, current: Any, now: float) -> Step:
 
 
 def _is_read_back_overdue(point: SetPoint, now: float) -> bool:
-    has_lease = point.until and not point.reverted
-    return not has_lease and now > point.settles_at + _MAX_READ_BACK_DELAY_S
+    return not point.owes_safe_value and now > point.settles_at + _MAX_READ_BACK_DELAY_S
 
 
 def _is_closer_rounding(point: SetPoint, current: Any) -> bool:
