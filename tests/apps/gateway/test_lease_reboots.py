@@ -68,6 +68,15 @@ def remove_boot_id(path):
 # -- One gateway ----------------------------------------------------------------------------------
 
 
+@virtual_time
+async def test_shutdown_logs_the_value_only_during_its_lease(tmp_path, caplog):
+    async with stopped_during_a_lease(tmp_path) as (gateway, _, _):
+        await asyncio.sleep(LEASE_S)
+        await start(gateway)
+    [record] = [record for record in caplog.records if "stopping" in record.getMessage()]
+    assert (record.levelname, record.args) == ("WARNING", ("limit", "pump", LEASED, SAFE))
+
+
 @pytest.mark.parametrize("clock", ["unsynchronized", "forbidden", "missing"])
 @virtual_time
 async def test_reboot_ends_a_lease_unless_the_clock_is_known_to_be_synchronized(
