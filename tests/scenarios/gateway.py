@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Proxy and MQTT clients write through a gateway, to a device that is slow or fails.
 
-Except for the switch, every write has a unique value, which identifies it at the device.
+Except for the switch, every write has a unique value, which identifies it at the device. Some of
+the scenarios come from `gateway_failover` instead, in which the gateways fail.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 from heliograph.apps.gateway import Gateway, load
+from tests.scenarios import gateway_failover
 from tests.scenarios.gateway_plant import (
     BUSY,
     DEVICE_PORT,
@@ -38,11 +40,14 @@ MAX_BACKLOG_S = 30
 
 TIMEOUT_S = 3
 TOLERANCE_S = 0.05
+FAILOVER_SHARE = 0.4
 FIRST_VALUE = 10
 UNLEASED = ("speed", "flow", "dose")
 
 
 def generate(rng):
+    if rng.random() < FAILOVER_SHARE:
+        return gateway_failover.generate(rng)
     actions = [*draw_subset(rng, ["proxy", "mqtt"]) * 2, *draw_subset(rng, ["fault", "reset"])]
     names = draw_subset(rng, NAMES)
     steps = []
@@ -71,6 +76,8 @@ def generate(rng):
 
 
 def run(scenario):
+    if "gateways" in scenario.settings:
+        return gateway_failover.FailoverSimulation(scenario).run()
     return GatewaySimulation(scenario).run()
 
 

@@ -35,6 +35,28 @@ SCENARIOS = {
         Step("mqtt", name="watchdog"),
         Step("fault", wait=6, seconds=25),
     ),
+    "gateway boots without its clock after the lease has ended": Scenario(
+        Step("write"), Step("power_cut", seconds=150, clocks=["saved_at_power_cut"]), gateways=1
+    ),
+    "standby stalls during two writes": Scenario(
+        Step("stall", seconds=5),
+        Step("write", name="watchdog"),
+        Step("write", name="watchdog", wait=4.5),
+        gateways=2,
+    ),
+    "standby boots with a slow clock and receives a queued write": Scenario(
+        Step("reboot", role="standby", clock="saved_earlier"),
+        Step("write", name="watchdog"),
+        Step("write", name="watchdog", wait=15),
+        gateways=2,
+    ),
+    "only the gateway that missed a write boots with its clock": Scenario(
+        Step("write", name="watchdog"),
+        Step("reboot", role="standby", wait=1),
+        Step("write", name="watchdog", wait=15),
+        Step("power_cut", clocks=["synchronized", "1970"]),
+        gateways=2,
+    ),
 }
 OUTAGE_SCENARIOS = {
     "converter reports a restart with exception 10": Scenario(Step("restart", exception=10)),
