@@ -186,7 +186,6 @@ class DeliveryOracle:
         incarnations = [node for node in self.logs if node.name == name]
         is_excused = (
             "manager" in self._settings
-            or any(self.departed_until.values())
             or any(node.host.crashed or node.inboxes[TOPIC].dropped for node in incarnations)
         )
         if is_excused:

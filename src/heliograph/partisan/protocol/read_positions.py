@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Where an exiting node stopped reading broadcasts, so that its replacement can resume there.
+"""Where a node stopped reading broadcasts, so that its replacement can resume there.
 
-Just before it disconnects, a node sends its neighbors two kinds of ID for each subscribed topic:
+As it exits or leaves, a node sends its neighbors two kinds of ID for each subscribed topic:
 
 *   A `position` for each stream has the sequence number of the first unread message.
 *   A `default` covers the streams that the node has not heard of. It has the node's incarnation and
