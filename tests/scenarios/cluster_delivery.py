@@ -56,6 +56,8 @@ class DeliveryOracle:
         self.causality = CausalOracle(check)
         self.departed_until = defaultdict(float)
         """By name: until when a node that left, was removed or failed to join was not a member."""
+        self.stopped_during_split = set()
+        """The incarnations that may have had no neighbor to leave their read positions with."""
         self._check = check
         self._settings = settings
         self._newest_read = defaultdict(float)
@@ -186,6 +188,7 @@ class DeliveryOracle:
         incarnations = [node for node in self.logs if node.name == name]
         is_excused = (
             "manager" in self._settings
+            or not self.stopped_during_split.isdisjoint(incarnations)
             or any(node.host.crashed or node.inboxes[TOPIC].dropped for node in incarnations)
         )
         if is_excused:

@@ -44,6 +44,8 @@ class FaultyCluster(Simulation, ABC):
         """The tasks of the nodes that are restarting, rejoining or reopening an inbox."""
         self.disturbed_until = dict.fromkeys(["network", "nodes", "consumers"], 0)
         self.has_removed_node = False
+        self.split_until = {}
+        """By node: until when its last `remove` or `leave` step split the cluster."""
         self.may_block_channels = False
         """Whether there is traffic that blocks its channel at a full inbox."""
 
@@ -125,6 +127,7 @@ class FaultyCluster(Simulation, ABC):
         started = asyncio.Event()
 
         async def restart(previous):
+            started_at = time.monotonic()
             if how == "leave":
                 self.oracle.departed_until[node] = math.inf
                 await previous.leave(None)
@@ -133,6 +136,8 @@ class FaultyCluster(Simulation, ABC):
             if how == "power":
                 self.disturb_network(MAX_DETECTION_S)
             await previous.stop(drain=how in {"drain", "leave"})
+            if max(self.split_until.values(), default=0) > started_at:
+                self.oracle.stopped_during_split.add(previous)
             await asyncio.sleep(seconds)
             await self.start_node(node, next(self.ports) if move else previous.port)
             started.set()
@@ -150,6 +155,7 @@ class FaultyCluster(Simulation, ABC):
     async def do_remove(self, node="a", peer="b", *, seconds=1, timeout=5, blocking=False):
         async def remove(remover):
             self.oracle.departed_until[peer] = math.inf
+            self.split_until[node] = math.inf
             await remover.poller.poll_async()
             if node == peer:
                 await remover.leave(timeout)
@@ -159,6 +165,7 @@ class FaultyCluster(Simulation, ABC):
                     await remover.node.leave(full_name(peer), timeout=timeout)
             await asyncio.sleep(seconds)
             await self.join_all(peer)
+            self.split_until[node] = time.monotonic()
 
         await self.disrupt(node, remove, blocking=blocking)
 
