@@ -139,6 +139,41 @@ async def test_generator_can_receive_if_each_step_is_a_task():
         assert await asyncio.create_task(anext(stream, "closed")) == "closed"
 
 
+async def receive_one(inbox):
+    await inbox.receive()
+
+
+async def poll_one(inbox):
+    await inbox.receive(timeout=0)
+
+
+async def process_one(inbox):
+    async with inbox.processing():
+        pass
+
+
+@pytest.mark.parametrize("read", [receive_one, poll_one, process_one])
+def test_closed_inbox_yields_to_the_event_loop_before_it_raises(run, read):
+    async def main():
+        async with make_node("worker") as worker:
+            jobs = worker.register("jobs")
+            jobs.close()
+            with pytest.raises(InboxClosedError):
+                await read(jobs)
+
+            async def cancel():
+                tasks.cancel_scope.cancel()
+
+            async with anyio.create_task_group() as tasks:
+                tasks.start_soon(cancel)
+                for _ in range(10):
+                    with suppress(InboxClosedError):
+                        await read(jobs)
+                pytest.fail("the loop has blocked the task that cancels it")
+
+    run(main)
+
+
 @virtual_time
 async def test_receiver_that_replaces_a_finished_one_is_waited_for():
     async with cluster("shop", "worker", **DEFAULTS) as nodes:
