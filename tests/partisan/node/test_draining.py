@@ -122,6 +122,85 @@ async def test_every_task_of_a_pool_finishes_its_last_job(leave, read):
 
 
 @virtual_time
+async def test_exit_waits_for_the_tasks_that_a_loop_has_started(caplog):
+    finished = []
+
+    async def process(job):
+        await asyncio.sleep(2)
+        finished.append(job)
+
+    async def start_a_task_per_job(jobs):
+        async with asyncio.TaskGroup() as tasks:
+            async for job in jobs:
+                tasks.create_task(process(job))
+
+    async with cluster("shop", "worker", **DEFAULTS) as nodes:
+        shop, worker = nodes
+        consumer = asyncio.create_task(start_a_task_per_job(worker.register("jobs")))
+        await send_jobs(shop, worker, 3)
+
+        await nodes.stop(worker)
+
+        assert consumer.done()
+        assert sorted(finished) == [0, 1, 2]
+    assert not caplog.messages
+
+
+@pytest.mark.medium
+@with_and_without_leave
+@virtual_time
+async def test_task_whose_loop_ended_earlier_does_not_delay_the_shutdown(caplog, leave):
+    async with cluster("shop", "worker", **DEFAULTS) as nodes:
+        shop, worker = nodes
+        jobs = worker.register("jobs")
+        await send_jobs(shop, worker, 3)
+        jobs.close()
+        assert [job async for job in jobs] == [0, 1, 2]
+
+        with assert_elapsed(0):
+            await asyncio.create_task(shut_down(nodes, worker, leave))
+
+    assert not caplog.messages
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_task_that_outlives_its_loop_is_logged_after_the_grace_period(caplog):
+    async def read_and_linger(jobs):
+        await read_by_iterating(jobs, asyncio.sleep)
+        await anyio.sleep_forever()
+
+    async with cluster("worker", **DEFAULTS) as nodes:
+        (worker,) = nodes
+        consumer = asyncio.create_task(read_and_linger(worker.register("jobs")))
+        await asyncio.sleep(1)
+
+        with assert_elapsed(5):
+            await nodes.stop(worker)
+
+        consumer.cancel()
+
+    (message,) = caplog.messages
+    assert "'jobs'" in message
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_closed_inbox_is_drained_although_its_name_was_registered_again():
+    async with cluster("shop", "worker", **DEFAULTS) as nodes:
+        shop, worker = nodes
+        jobs = worker.register("jobs")
+        await send_jobs(shop, worker, 3)
+        jobs.close()
+        worker.register("jobs")
+        consumer = asyncio.create_task(read_by_iterating(jobs, asyncio.sleep))
+
+        await nodes.stop(worker)
+
+        assert consumer.done()
+
+
+@virtual_time
 async def test_generator_can_receive_if_each_step_is_a_task():
     async def read(inbox):
         with suppress(InboxClosedError):
