@@ -9,6 +9,7 @@ doesn't call `leave()`, so its peers buffer its readings until it has restarted.
 """
 
 import asyncio
+import logging
 import os
 import signal
 import stat
@@ -34,6 +35,7 @@ PROTOCOL = ProtocolConfig(
 )
 DRAIN_TIMEOUT_S = 2
 
+log = logging.getLogger("plant")
 stopping = asyncio.Event()
 incidents = set()
 """The incidents that `run_plant.py` has triggered in this process."""
@@ -178,7 +180,9 @@ async def run_node(role, modbus_port, cluster_port):
         joining = tasks.create_task(node.sync_join(STATION, station_address, timeout=120))
         await stopping.wait()
         if role != "station":  # a poll only reads, so it is safe to cancel
-            await asyncio.wait([work], timeout=DRAIN_TIMEOUT_S)
+            await asyncio.wait([work], timeout=DRAIN_TIMEOUT_S)  # the archive closes its inboxes
+            if not work.done():
+                log.warning("Canceling the unfinished work of the %s", role)
         for task in (commands, joining, work):
             task.cancel()
 

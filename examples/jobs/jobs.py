@@ -16,6 +16,7 @@ marked with `again`.
 from __future__ import annotations
 
 import asyncio
+import logging
 import signal
 import sys
 import time
@@ -26,7 +27,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from heliograph.partisan import Atom, Node
 
 if TYPE_CHECKING:
-    from heliograph.partisan import Change
+    from heliograph.partisan import Change, Inbox
 
 DISPATCHER = "dispatcher@127.0.0.1"
 JOB = Atom("job")
@@ -35,6 +36,9 @@ DOWN = Atom("down")
 END = Atom("end")
 MAX_JOBS_PER_WORKER = 4
 JOB_TIMEOUT_S = 30.0  # after this time, a job without a result is reassigned
+STOP_TIMEOUT_S = 4.0  # how long an interrupted worker may take to finish its jobs
+
+log = logging.getLogger("jobs")
 
 
 class Assignment(NamedTuple):
@@ -132,17 +136,29 @@ async def run_job(line: bytes) -> str:
         return f"failed: {error}"
 
 
+async def work(node: Node, name: str, jobs: Inbox) -> None:
+    """Run jobs until the inbox is closed and empty."""
+    async for job_id, line in jobs:
+        result = await run_job(line)
+        await node.send(DISPATCHER, "dispatcher", (RESULT, job_id, name, result), ack=True)
+
+
 async def run_worker(name: str, address: str) -> None:
     """Run jobs until interrupted."""
     node = Node(f"{name}@127.0.0.1")
     jobs = node.register("jobs")  # register before the node starts, so that no job is missed
+    stopping = asyncio.Event()
     for signum in (signal.SIGINT, signal.SIGTERM):
-        asyncio.get_running_loop().add_signal_handler(signum, jobs.close)
-    async with node:
+        asyncio.get_running_loop().add_signal_handler(signum, stopping.set)
+    async with node, asyncio.TaskGroup() as tasks:
         await node.join(DISPATCHER, address, timeout=60)
-        async for job_id, line in jobs:  # stops when the inbox is closed and empty
-            result = await run_job(line)
-            await node.send(DISPATCHER, "dispatcher", (RESULT, job_id, name, result), ack=True)
+        consumer = tasks.create_task(work(node, name, jobs))
+        await stopping.wait()
+        jobs.close()
+        try:
+            await asyncio.wait_for(consumer, STOP_TIMEOUT_S)
+        except TimeoutError:
+            log.exception("Canceled the running job, with %d unread", len(jobs))
         await node.leave()  # waits until the results are acknowledged
 
 
