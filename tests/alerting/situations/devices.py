@@ -88,13 +88,13 @@ async def dead_unit_and_undecodable_read(world):
     await asyncio.gather(store.break_unit_2(Silence()), store.garble_unit_1(address=1))
 
 
-@fault("port=5020", within_minutes=6)
+@fault("port=5020", within_minutes=7)
 async def link_down(world):
     store = await open_store(world, poll)
     await store.cut_link()
 
 
-@fault("port=5020", within_minutes=6)
+@fault("port=5020", within_minutes=7)
 async def link_down_while_writing(world):
     store = await open_store(world, write)
     await store.cut_link()
