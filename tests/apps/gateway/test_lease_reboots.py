@@ -206,6 +206,24 @@ async def test_only_a_peers_current_record_supersedes_a_lease_of_unknown_age(
     assert merge(tmp_path, stored, create_record(), behind_s=behind_s) == expected
 
 
+@pytest.mark.parametrize("behind_s", [0, DAY_S, 1_700_000_000])
+@pytest.mark.parametrize(
+    ("age_s", "phase"),
+    [
+        pytest.param(50, Phase.LEASED, id="later lease"),
+        pytest.param(200, Phase.IDLE, id="earlier lease"),
+        pytest.param(900, Phase.IDLE, id="earlier expired lease"),
+    ],
+)
+@virtual_time
+async def test_peer_that_missed_the_end_of_a_lease_does_not_revive_it_after_a_reboot(
+    tmp_path, behind_s, age_s, phase
+):
+    overruled = replace(lease(LEASED, age_s=100), until=0.0)
+    result = merge(tmp_path, overruled, lease(LEASED, age_s=age_s), behind_s=behind_s)
+    assert result == (LEASED, phase)
+
+
 @virtual_time
 async def test_safe_value_stays_due_if_both_gateways_have_rebooted(tmp_path):
     records = lease(LEASED, age_s=100), ended_lease(age_s=50)

@@ -29,7 +29,7 @@ from heliograph.apps.gateway.exception_codes import (
     RefusedError,
 )
 from heliograph.apps.gateway.write_reports import report_abandonment
-from heliograph.apps.gateway.write_state import Plan, SetPoint, predates_undated_lease
+from heliograph.apps.gateway.write_state import Plan, SetPoint, predates_undated
 from heliograph.store.clock_correction import BOOT_ID, is_known_to_be_synchronized, uptime
 
 Key: TypeAlias = tuple[str, str]
@@ -210,9 +210,9 @@ class SetPointStore:
         point = sent.shift_clock(skew_s)
         rule = self.find_rule(point)
         local = self._points.get(point.key)
-        if rule is None or (local is not None and predates_undated_lease(sent, local, sent_at)):
+        if rule is None or (local is not None and predates_undated(sent, local, sent_at)):
             return
-        if local and local.at >= point.at and not predates_undated_lease(local, point, now):
+        if local and local.at >= point.at and not predates_undated(local, point, now):
             return
         point = write_state.apply_rule(point, rule)
         has_foreign_safe_value = point.until and rule.safe is None  # a local one is validated

@@ -398,20 +398,21 @@ def expire(point: SetPoint, now: float) -> SetPoint:
 
 def forget_age(point: SetPoint) -> SetPoint:
     """End the lease of a stored record of unknown age, and let current records supersede it."""
-    if not point.owes_safe_value:  # a safe value that is due takes precedence over this record
-        return replace(point, at=-_UNKNOWN_AGE_S)
     at = point.at if point.has_unknown_age else math.floor(point.at) - _UNKNOWN_AGE_S
+    if not point.owes_safe_value:  # backdate it twice, so that a due safe value takes precedence
+        return point if point.has_unknown_age else replace(point, at=at - _UNKNOWN_AGE_S)
     return replace(point, until=1.0, at=at)  # in the past on any clock; 0 would mean no lease
 
 
-def predates_undated_lease(point: SetPoint, undated: SetPoint, now: float) -> bool:
-    """Return whether `undated` is a lease of unknown age that `point` is too old to supersede.
+def predates_undated(point: SetPoint, undated: SetPoint, now: float) -> bool:
+    """Return whether `undated` is a record of unknown age that `point` is too old to supersede.
 
-    The gateway that holds `point` may have been off when that lease began. Both `point` and `now`
-    are on its clock, which proves nothing if it hasn't reached the lease's original timestamp.
+    The gateway that holds `point` may have been off when a lease began or ended. Both `point` and
+    `now` are on its clock, which proves nothing if it hasn't reached the original timestamp.
     """
-    is_same_lease = point.owes_safe_value and point.value == undated.value
-    return not is_same_lease and 0 < point.at < undated.at + _UNKNOWN_AGE_S <= now
+    if point.owes_safe_value and undated.owes_safe_value and point.value == undated.value:
+        return False  # it is the same lease
+    return undated.has_unknown_age and 0 < point.at < undated.at % _UNKNOWN_AGE_S <= now
 
 
 def mark_sent(point: SetPoint, now: float) -> SetPoint:
