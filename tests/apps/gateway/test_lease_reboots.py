@@ -43,9 +43,9 @@ def unsynchronized_clock(monkeypatch):
 
 
 @asynccontextmanager
-async def stopped_during_a_lease(directory):
+async def stopped_during_a_lease(directory, **rule):
     """Yield a stopped gateway, its device, and its state file."""
-    settings = {"writes": {"limit": {"for": LEASE_S, "safe": SAFE}}}
+    settings = {"writes": {"limit": {"for": LEASE_S, "safe": SAFE, **rule}}}
     settings["groups"] = {"all": {"every": 3600}}
     async with gateway_with_device(directory, DEVICE_FILE, **settings) as (gateway, device):
         await gateway.write("pump", limit=LEASED)
@@ -150,6 +150,19 @@ async def test_second_restart_does_not_revive_a_lease_but_keeps_a_new_one(tmp_pa
         await gateway.stop()
         await start(gateway)
         assert device["limit"] == 10
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_watchdog_is_still_fed_if_its_lease_ended_before_the_clock_was_set(tmp_path):
+    async with stopped_during_a_lease(tmp_path, repeats=True) as (gateway, device, _):
+        with wall_clock_step(30 - time.time()):
+            await start(gateway)
+            await gateway.stop()
+        await start(gateway)
+        device["limit"] = 0
+        await asyncio.sleep(10)
+        assert device["limit"] == SAFE
 
 
 # -- Peers ----------------------------------------------------------------------------------------

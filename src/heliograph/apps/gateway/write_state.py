@@ -71,8 +71,9 @@ MAX_REWRITES: Final = 3
 Without a limit, competing with another client that resets it would wear out the device's memory."""
 _MAX_READ_BACK_DELAY_S: Final = 60.0
 """How long a value without a lease is read back. Later readings say little about the write."""
-_INDEFINITE_S: Final = 1e9
-"""How long the safe value is rewritten to a device with a watchdog: in effect, until replaced."""
+_INDEFINITE_S: Final = 1e10
+"""How long the safe value is rewritten to a device with a watchdog: in effect, until replaced,
+even if the clock was still in 1970 when the lease ended."""
 _UNKNOWN_AGE_S: Final = 2e10
 """How far a record of unknown age is backdated, so that it precedes the others on any clock."""
 _SECONDS_PER_DAY: Final = 86400
