@@ -75,7 +75,7 @@ def test_message_lists_the_alerts_and_their_runbook_once(send):
         "- 500, above 100 (service=east)",
         "- 500, above 100 (service=west)",
         "",
-        f"QueueLong: {RUNBOOK}",
+        f"What to check: {RUNBOOK}",
     ]
 
 
@@ -87,7 +87,7 @@ def test_message_names_ten_services_and_counts_the_other_alerts(send):
 
     services = ["a\\E(", *(f"shop-{number}" for number in range(100, 109))]
     assert lines[1:11] == [f"- 500, above 100 (service={service})" for service in services]
-    assert lines[11:] == ["- and 120 more", "", f"QueueLong: {RUNBOOK}"]
+    assert lines[11:] == ["- and 120 more", "", f"What to check: {RUNBOOK}"]
 
 
 def test_one_service_may_fill_the_list(send):
@@ -106,7 +106,7 @@ def test_each_alert_name_in_a_group_has_its_runbook(send):
 
     text = send(group)
 
-    assert (text.count("Check Long."), text.count("Check Stuck.")) == (1, 1)
+    assert (text.count("Long: Check Long."), text.count("Stuck: Check Stuck.")) == (1, 1)
     assert "- Stuck: 500, above 100 (service=west)" in text
 
 
