@@ -47,4 +47,4 @@ class NoTestImports(Contract):
     def render_broken_contract(self, check: ContractCheck) -> None:
         for location in check.metadata["locations"]:
             output.print_error(f"{location} imports from a test module", bold=False)
-        output.print_error("Move what it needs to a support module; see CONTRIBUTING.md.")
+        output.print_error("Move what it needs to a support module; see tests/README.md.")

@@ -17,6 +17,7 @@ DIRECTORIES = (REPOSITORY, REPOSITORY / "docs", REPOSITORY / "examples")
 PAGES = sorted(
     {
         *REPOSITORY.glob("*.md"),
+        REPOSITORY / "tests" / "README.md",
         *(path for directory in DIRECTORIES[1:] for path in directory.rglob("*.md")),
     }
     - set((REPOSITORY / "docs" / "_build").rglob("*"))
