@@ -2,9 +2,9 @@
 """Compare the results of a soak test with their thresholds, and render a Markdown report.
 
 Leak checks use the stable gateway, which is never killed. Memory growth is the least-squares slope
-of its RSS after warm-up. File descriptors and asyncio tasks are sampled between faults, and the
+of its RSS after the warm-up. File descriptors and asyncio tasks are sampled between faults, and the
 medians of the first and last third are compared. A check with too little data is reported as
-inconclusive and doesn't fail the test.
+"couldn't check", and the test then neither passes nor fails.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from datetime import UTC, datetime
+from enum import IntEnum
 from statistics import median
 
 from benchmarks.gateway.outcome import SoakResult
@@ -19,12 +20,15 @@ from benchmarks.gateway.watching import Sample, processor, slope
 from benchmarks.harness import machine
 from benchmarks.others import percent
 
-__all__ = ["growth", "markdown"]
+__all__ = ["ExitStatus", "growth", "markdown"]
 
 DISTRIBUTIONS = ("pymodbus", "uvloop", "opentelemetry-sdk")
-# Memory growth of the stable gateway per ten minutes, after warm-up.
+# A gateway's RSS takes up to this long to level off, because its bounded caches fill and its heap
+# grows to hold the garbage between two collections.
+WARM_UP_S = 1800.0
+# Memory growth of the stable gateway per ten minutes, after the warm-up.
 MAX_GROWTH_MIB = 1.0
-# In a shorter run, memory growth is indistinguishable from noise.
+# With less time than this after the warm-up, memory growth is indistinguishable from noise.
 MIN_GROWTH_WINDOW_S = 900.0
 # Fraction of all expected readings that may be missed without an injected fault.
 MAX_UNEXPLAINED_FRACTION = 0.001
@@ -35,15 +39,28 @@ MAX_COUNT_DRIFT = 3
 # With fewer samples, a leak is indistinguishable from that variation.
 MIN_IDLE_SAMPLES = 30
 
-# Label, measured value, threshold, and whether it was met (None if inconclusive).
+# Label, measured value, threshold, and whether it was met (None if it couldn't be checked).
 _Check = tuple[str, str, str, bool | None]
 
 
-def growth(samples: Sequence[Sample]) -> float:
-    """Return the RSS growth in MiB per ten minutes, excluding the first sixth as warm-up."""
-    first, last = samples[0].at, samples[-1].at
-    warmup_end = first + (last - first) / 6
-    return 600 * slope([(each.at, each.memory) for each in samples if each.at >= warmup_end])
+class ExitStatus(IntEnum):
+    """The overall result of a soak test. Status 2 is taken by usage errors."""
+
+    PASSED = 0
+    FAILED = 1
+    COULD_NOT_CHECK = 3
+
+
+def growth(samples: Sequence[Sample]) -> float | None:
+    """Return the RSS growth after the warm-up in MiB per ten minutes, or None for a short run."""
+    warm_up_end = samples[0].at + WARM_UP_S
+    if samples[-1].at - warm_up_end < MIN_GROWTH_WINDOW_S:
+        return None
+    return 600 * slope([(each.at, each.memory) for each in samples if each.at >= warm_up_end])
+
+
+def _format_growth(growth_mib: float | None) -> str:
+    return "-" if growth_mib is None else f"{growth_mib:+.2f} MiB"
 
 
 def _first_and_last_medians(numbers: Sequence[int]) -> tuple[float, float]:
@@ -100,25 +117,21 @@ def _checks(outcome: SoakResult, stable_gateway: str) -> Iterator[_Check]:
         # Allow 5% for timer jitter.
         values.longest_overlap <= 1.05 * outcome.period,
     )
-    samples = _samples_of(outcome, stable_gateway)
-    long_enough = samples[-1].at - samples[0].at >= MIN_GROWTH_WINDOW_S
-    growth_mib = growth(samples)
+    growth_mib = growth(_samples_of(outcome, stable_gateway))
     yield (
         "memory growth per 10 minutes",
-        f"{growth_mib:.2f} MiB",
+        _format_growth(growth_mib),
         f"{MAX_GROWTH_MIB:g} MiB",
-        growth_mib < MAX_GROWTH_MIB if long_enough else None,
+        None if growth_mib is None else growth_mib < MAX_GROWTH_MIB,
     )
-    if outcome.idle_samples:
-        descriptors = [files for _, files, _ in outcome.idle_samples]
-        tasks = [tasks for _, _, tasks in outcome.idle_samples]
-        for label, numbers in (("file descriptors", descriptors), ("asyncio tasks", tasks)):
+    descriptors = [files for _, files, _ in outcome.idle_samples]
+    tasks = [tasks for _, _, tasks in outcome.idle_samples]
+    for label, numbers in (("file descriptors", descriptors), ("asyncio tasks", tasks)):
+        if len(numbers) < MIN_IDLE_SAMPLES:
+            yield (f"{label} (start, end)", "-", "stable", None)
+        else:
             first, last = _first_and_last_medians(numbers)
-            met = (
-                abs(last - first) <= MAX_COUNT_DRIFT
-                if len(outcome.idle_samples) >= MIN_IDLE_SAMPLES
-                else None
-            )
+            met = abs(last - first) <= MAX_COUNT_DRIFT
             yield (f"{label} (start, end)", f"{first:g}, {last:g}", "stable", met)
 
 
@@ -127,11 +140,17 @@ def _samples_of(outcome: SoakResult, name: str) -> list[Sample]:
     return outcome.samples[run]
 
 
-def markdown(outcome: SoakResult, stable_gateway: str) -> tuple[str, bool]:
-    """Return the report, and whether no threshold was missed."""
+def markdown(outcome: SoakResult, stable_gateway: str) -> tuple[str, ExitStatus]:
+    """Return the report and the overall result."""
     checks = list(_checks(outcome, stable_gateway))
-    passed = all(met is not False for *_, met in checks)
-    return "\n".join(_lines(outcome, stable_gateway, checks)) + "\n", passed
+    results = {met for *_, met in checks}
+    if False in results:
+        status = ExitStatus.FAILED
+    elif None in results:
+        status = ExitStatus.COULD_NOT_CHECK
+    else:
+        status = ExitStatus.PASSED
+    return "\n".join(_lines(outcome, stable_gateway, checks)) + "\n", status
 
 
 def _lines(outcome: SoakResult, stable_gateway: str, checks: Sequence[_Check]) -> Iterator[str]:
@@ -147,7 +166,7 @@ def _lines(outcome: SoakResult, stable_gateway: str, checks: Sequence[_Check]) -
     yield ""
     yield "| check | measured | threshold | result |"
     yield "| --- | --- | --- | --- |"
-    statuses = {True: "met", False: "**missed**", None: "inconclusive (run too short)"}
+    statuses = {True: "met", False: "**missed**", None: "couldn't check (too little data)"}
     for label, measured, threshold, met in checks:
         yield f"| {label} | {measured} | {threshold} | {statuses[met]} |"
     yield ""
@@ -168,8 +187,8 @@ def _lines(outcome: SoakResult, stable_gateway: str, checks: Sequence[_Check]) -
     yield "## Processes"
     yield ""
     yield (
-        "| process | lifetime | CPU (% of one core) | RSS (after warm-up, end) "
-        "| growth per 10 minutes | file descriptors (after warm-up, end) |"
+        "| process | lifetime | CPU (% of one core) | RSS (early, end) "
+        "| growth per 10 minutes | file descriptors (early, end) |"
     )
     yield "| --- | --- | --- | --- | --- | --- |"
     for run in outcome.runs:
@@ -180,14 +199,15 @@ def _lines(outcome: SoakResult, stable_gateway: str, checks: Sequence[_Check]) -
         first, last = samples[len(samples) // 6], samples[-1]
         yield (
             f"| {run.name} | {lifetime / 60:.1f} min | {100 * processor(samples):.1f}% | "
-            f"{first.memory:.1f}, {last.memory:.1f} MiB | {growth(samples):+.2f} MiB | "
+            f"{first.memory:.1f}, {last.memory:.1f} MiB | {_format_growth(growth(samples))} | "
             f"{first.files}, {last.files} |"
         )
     yield ""
     yield (
-        "The table lists the processes that ran for at least a sixth of the test. The memory "
-        f"threshold applies to {stable_gateway}, which is never killed. Memory growth excludes "
-        "the first sixth of each process's lifetime as warm-up."
+        "The table lists the processes that ran for at least a sixth of the test. The early "
+        "figures were taken after a sixth of each process's lifetime. The memory threshold "
+        f"applies to {stable_gateway}, which is never killed. Memory growth excludes a warm-up of "
+        f"{WARM_UP_S / 60:g} minutes, and needs another {MIN_GROWTH_WINDOW_S / 60:g} minutes."
     )
     if outcome.crashes:
         yield ""

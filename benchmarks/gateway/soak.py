@@ -9,7 +9,8 @@ By default, a random fault is injected every 20 s and lasts 2 to 6 s: a gateway 
 are killed and restarted, the collector becomes unreachable, or a device fails. One gateway is never
 killed, so that its memory can be tracked for the whole test. After shutdown, the logs of all
 processes are checked for lost messages, readings, alarms and telemetry. The exit status is 1 if a
-threshold is missed.
+threshold is missed, and 3 if one couldn't be checked, as in a run that is too short to tell a
+memory leak from the warm-up.
 """
 
 from __future__ import annotations
@@ -416,10 +417,10 @@ def _read_json_lines(path: Path) -> Iterator[list[Any]]:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the soak test and print the report. Return 1 if a threshold is missed."""
+    """Run the soak test, print the report and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.gateway.soak", description=__doc__)
     parser.add_argument(
-        "--minutes", type=float, default=30.0, help="duration (default: %(default)s)"
+        "--minutes", type=float, default=50.0, help="duration (default: %(default)s)"
     )
     parser.add_argument("--seed", type=int, default=1, help="random seed (default: %(default)s)")
     parser.add_argument(
@@ -435,11 +436,11 @@ def main(arguments: list[str] | None = None) -> int:
     )
     leave_nothing_behind()
     outcome = soak.run()
-    text, passed = markdown(outcome, STABLE_GATEWAY)
+    text, status = markdown(outcome, STABLE_GATEWAY)
     print(text, end="")
     if options.report is not None:
         options.report.write_text(text, encoding="utf-8")
-    return 0 if passed else 1
+    return status
 
 
 if __name__ == "__main__":

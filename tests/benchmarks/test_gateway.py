@@ -89,8 +89,8 @@ def test_soak_reports_no_data_loss(tmp_path: Path) -> None:
     rows = [line for line in text.splitlines() if line.endswith("| **missed** |")]
     assert [row for row in rows if "readings missed" not in row] == []
     assert "| process crashes | 0 | 0 | met |" in text
-    assert "| memory growth per 10 minutes |" in text
-    assert done.returncode in {0, int(bool(rows))}
+    assert "| memory growth per 10 minutes | - | 1 MiB | couldn't check" in text
+    assert done.returncode == (1 if rows else 3)
 
 
 class TestMessages:
