@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Sets up the files of the engines guide, and checks what its job has exported."""
+"""Sets up a copy of `examples/engines`, and checks what its job has exported."""
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 from heliograph.apps.collect import Metric
-from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner
+from tests.docs.page_runner import PageRunner
 from tests.support.collectors import FakeCollector
-from tests.support.processes import REPOSITORY
+from tests.support.processes import EXAMPLES
 
-PAGE = (REPOSITORY / "docs/opentelemetry/engines.md").read_text("utf-8")
 PARTITIONS = 20
 ROWS_PER_PARTITION = 100
 PRIVATE_VALUES = ("Ada Lovelace", "Grace Hopper", "ada@shop.example")
@@ -18,13 +18,10 @@ PRIVATE_VALUES = ("Ada Lovelace", "Grace Hopper", "ada@shop.example")
 
 
 def write_files(directory: Path) -> None:
-    """Create the page's files and generate its typed module, without running a driver."""
+    """Copy the example and generate its typed module, without running a driver."""
+    shutil.copytree(EXAMPLES / "engines", directory, dirs_exist_ok=True)
     with PageRunner(directory) as reader:
-        for language, block in CODE_BLOCK.findall(PAGE):
-            if named := FILE_NAME_COMMENT.fullmatch(block.partition("\n")[0]):
-                reader.write(named[1], block)
-            elif language == "console":
-                reader.run_console_block(block)
+        reader.run_command("heliograph catalog python etl.yaml --output etl_events.py")
 
 
 def assert_job_is_complete(collector: FakeCollector) -> None:
@@ -48,7 +45,7 @@ def assert_job_is_complete(collector: FakeCollector) -> None:
 
 
 def assert_nothing_private(collector: FakeCollector) -> None:
-    """Assert that no part of any request contains one of the page's private values."""
+    """Assert that no part of any request contains one of the example's private values."""
     received = repr(collector.batches)
     assert "acme" in received  # shows that attributes are searched
     leaked = [value for value in PRIVATE_VALUES if value in received]

@@ -8,9 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.engines_guide import PAGE, assert_job_is_complete, write_files
+from tests.docs.engines_guide import assert_job_is_complete, write_files
 from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT
 from tests.support.exporting import run_script
+from tests.support.processes import EXAMPLES, REPOSITORY
+
+PAGE = (REPOSITORY / "docs/opentelemetry/engines.md").read_text("utf-8")
 
 
 @pytest.fixture(scope="module")
@@ -24,15 +27,18 @@ def test_page_tests_start_no_engine():
     """They run console blocks and unnamed Python blocks, outside a network namespace."""
     executed = [
         block.partition(" --output")[0]
-        for _, block in CODE_BLOCK.findall(PAGE)
-        if not FILE_NAME_COMMENT.fullmatch(block.partition("\n")[0])
+        for language, block in CODE_BLOCK.findall(PAGE)
+        if language != "sh" and not FILE_NAME_COMMENT.fullmatch(block.partition("\n")[0])
     ]
 
-    assert executed == [
-        "$ heliograph catalog python etl.yaml",
-        "$ heliograph catalog python billing.yaml",
-    ]
+    assert executed == ["$ heliograph catalog python billing.yaml"]
     assert PAGE.count("\n$ ") == len(executed)
+
+
+def test_page_shows_the_pool_driver_of_the_example():
+    shown = PAGE.split("# on_pool.py\n")[1].partition("```")[0]
+
+    assert (EXAMPLES / "engines/on_pool.py").read_text("utf-8").endswith(shown)
 
 
 @pytest.mark.slow

@@ -36,12 +36,17 @@ MODBUS_SPANS = ("modboss.read", "modboss.read_callback", "modboss.write", "modbo
 @pytest.mark.medium
 def test_every_example_program_has_a_test() -> None:
     programs = {path.relative_to(EXAMPLES) for path in EXAMPLES.rglob("*.py")}
-    text = "".join(path.read_text("utf-8") for path in Path(__file__).parents[1].rglob("test_*.py"))
+    tests = Path(__file__).parents[1]
+    test_files = [*tests.rglob("test_*.py"), *tests.rglob("*_recipe.py")]
+    text = "".join(path.read_text("utf-8") for path in test_files)
     modules = {
         Path("shop") / name for name in ("__init__.py", "counter.py", "events.py", "watch.py")
     }
+    modules.add(Path("engines/telemetry.py"))
+    # No test environment has these engines. docs/reference/tested-with.md records their last run.
+    run_manually = {Path("engines/on_ray.py"), Path("engines/on_spark.py")}
 
-    assert [path for path in programs - modules if path.name not in text] == []
+    assert [path for path in programs - modules - run_manually if path.name not in text] == []
 
 
 def test_index_links_every_example() -> None:
@@ -370,23 +375,23 @@ def test_first_event_example_prints_the_duration() -> None:
 
 
 @pytest.fixture(scope="module")
-def demo() -> str:
-    return run_python("demo.py")
+def tour() -> str:
+    return run_python("core_tour.py")
 
 
 class TestShop:
     @pytest.mark.thorough
-    def test_demo_passes_its_checks(self, demo: str) -> None:
-        assert re.search(r"^All \d+ checks passed$", demo, re.MULTILINE)
+    def test_tour_passes_its_checks(self, tour: str) -> None:
+        assert re.search(r"^All \d+ checks passed$", tour, re.MULTILINE)
 
     @pytest.mark.thorough
-    def test_demo_prints_no_escape_codes_to_a_pipe(self, demo: str) -> None:
-        assert "\x1b" not in demo
+    def test_tour_prints_no_escape_codes_to_a_pipe(self, tour: str) -> None:
+        assert "\x1b" not in tour
 
     @pytest.mark.medium
-    def test_demo_counts_every_shop_event(self, demo: str) -> None:
+    def test_tour_counts_every_shop_event(self, tour: str) -> None:
         catalog = load(EXAMPLES / "shop" / "shop.yaml")
-        summary = demo.partition("What happened")[2]
+        summary = tour.partition("What happened")[2]
         entries = {spec.span or name for name, spec in catalog.events.items() if not spec.alias_of}
 
         assert all(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The manual's Litestar recipe, under uvicorn.
+"""The Litestar example, under uvicorn.
 
 Only the environment of `make suites` has Litestar, so this file is named to escape collection.
 """
@@ -7,21 +7,20 @@ Only the environment of `make suites` has Litestar, so this file is named to esc
 from __future__ import annotations
 
 import json
+import shutil
 
 import pytest
 
-from tests.support.processes import REPOSITORY
+from tests.support.processes import EXAMPLES
 from tests.support.waiting import wait_until
 from tests.web.page.page_server import PageServer
 
-GUIDE = REPOSITORY / "docs" / "opentelemetry" / "litestar.md"
 COMMAND = ["uvicorn", "litestar_service:app", "--workers", "2", "--port", "0"]
 
 
 @pytest.mark.slow
 def test_recipe_reports_routes_and_exceptions(tmp_path):
-    recipe = GUIDE.read_text("utf-8").split("# litestar_service.py\n")[1].partition("```")[0]
-    (tmp_path / "litestar_service.py").write_text(recipe, "utf-8")
+    shutil.copy(EXAMPLES / "litestar_service.py", tmp_path)
 
     with PageServer(
         tmp_path,

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """A ten-second tour of the core's features in a small shop, with checks.
 
-Run it with `python examples/demo.py`. It exits with 0 only if all checks pass. In a pipe, or with
---plain, it prints plain text.
+Run it with `python examples/core_tour.py`. It exits with 0 only if all checks pass. In a pipe, or
+with --plain, it prints plain text.
 """
 
 from __future__ import annotations
@@ -85,8 +85,8 @@ class LogLines(logging.Handler):
         self._show(f"{record.levelname} {record.getMessage()}{cause}")
 
 
-class Demo:
-    """The demo's scenes and their checks."""
+class Tour:
+    """The tour's scenes and their checks."""
 
     def __init__(self, console: Console) -> None:
         self.console = console
@@ -470,7 +470,7 @@ def _quantity(key: str, value: Any) -> str:
 
 
 def main() -> int:
-    """Run the demo, and return 0 if all checks passed."""
+    """Run the tour, and return 0 if all checks passed."""
     parser = argparse.ArgumentParser(description="Ten seconds in a small shop.")
     parser.add_argument("--plain", action="store_true", help="print plain text without colors")
     plain = parser.parse_args().plain
@@ -488,7 +488,7 @@ def main() -> int:
         for file in SHOP_DIR.glob("*.yaml"):
             shutil.copy(file, directory)
         with chdir(directory):
-            return 0 if Demo(console).play() else 1
+            return 0 if Tour(console).play() else 1
 
 
 if __name__ == "__main__":
