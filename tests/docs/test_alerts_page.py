@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prometheus and Alertmanager accept the configurations in the guide to alerts."""
+"""Prometheus and Alertmanager accept the configurations in the guides to alerts and backends."""
 
 from __future__ import annotations
 
@@ -22,6 +22,8 @@ def runner(tmp_path_factory):
             runner.edit(block)
         elif name := FILE_NAME_COMMENT.match(block):
             runner.write(name[1], block)
+    backends = (REPOSITORY / "docs/opentelemetry/backends.md").read_text("utf-8")
+    runner.write("prometheus.yaml", backends.split("# prometheus.yaml\n")[1].partition("```")[0])
     return runner
 
 
