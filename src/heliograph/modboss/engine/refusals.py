@@ -20,9 +20,13 @@ class Refusal(NamedTuple):
     """An address range for which a device rejects reads or writes."""
 
     operation: Operation
+    """The operation that was rejected."""
     object_type: ObjectType
+    """The object type of the addresses."""
     starting_address: int
+    """The first address of the range."""
     address_count: int
+    """The number of addresses."""
     reason: object
     """The `reason` of the `DeviceError` that rejected it."""
 
