@@ -24,7 +24,8 @@ __all__ = ["ExitStatus", "growth", "markdown"]
 
 DISTRIBUTIONS = ("pymodbus", "uvloop", "opentelemetry-sdk")
 # A gateway's RSS takes up to this long to level off, because its bounded caches fill and its heap
-# grows to hold the garbage between two collections.
+# grows to hold the garbage between two collections. Each restart of a peer also leaves an incoming
+# stream and a few cached membership entries, up to 4,096 per peer or cache.
 WARM_UP_S = 1800.0
 # Memory growth of the stable gateway per ten minutes, after the warm-up.
 MAX_GROWTH_MIB = 1.0
