@@ -10,7 +10,7 @@ from types import SimpleNamespace
 import pytest
 
 from heliograph import Telemetry
-from heliograph.catalog import Catalog, bound_redaction, load, load_text, redaction, secrets
+from heliograph.catalog import Catalog, bound_redaction, load, load_text, redaction
 from heliograph.catalog.redaction import (
     Secrets,
     is_secret,
@@ -334,10 +334,6 @@ def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
     monkeypatch.setattr(bound_redaction, "bridges", [SimpleNamespace(catalog=catalog)])
     catalog.govern(Telemetry())
     assert sensitive_log_fields() == {"iban", "bank.iban"}
-
-
-def test_former_import_path_still_works():
-    assert secrets.without_secrets("token=x") == "token=***"
 
 
 REPEATED_UNITS = r"""
