@@ -373,19 +373,30 @@ def test_failing_violation_handler_does_not_affect_the_emitter(
         assert not enforcement.closed
 
 
-def test_sample_mode_checks_the_first_and_every_nth_occurrence(
+def test_sample_mode_checks_the_first_occurrence_of_each_event(
     catalog: Catalog, telemetry: Telemetry
 ) -> None:
     seen = listen(telemetry)
 
-    with catalog.enforce("sample", rate=0.25, telemetry=telemetry):
-        for number in range(10):
-            telemetry.execute("shop.named", {str(number): 1}, {"name": "a"})
-            telemetry.execute("unknown", {})
+    with catalog.enforce("sample", rate=0.001, telemetry=telemetry):
+        telemetry.execute("shop.named", {"undeclared": 1}, {"name": "a"})
+        telemetry.execute("unknown", {})
 
-    sampled = [data["problems"] for _, data in seen if data["event_name"] == "shop.named"]
-    assert sampled == [[f"measurements.{number}: undeclared"] for number in (0, 4, 8)]
-    assert len(seen) == 6
+    assert [data["event_name"] for _, data in seen] == ["shop.named", "unknown"]
+
+
+@pytest.mark.parametrize(("rate", "period"), [(0.01, 2), (0.1, 5), (0.1, 10), (0.25, 4), (0.7, 1)])
+def test_sample_mode_finds_periodic_violations_at_its_rate(
+    catalog: Catalog, telemetry: Telemetry, rate: float, period: int
+) -> None:
+    seen = listen(telemetry)
+    names = ["valid"] * (period - 1) + [None]
+
+    with catalog.enforce("sample", rate=rate, telemetry=telemetry):
+        for name in names * round(30 / rate):
+            telemetry.execute("shop.named", {}, {"name": name})
+
+    assert len(seen) == pytest.approx(30, abs=3)
 
 
 def test_sample_rate_of_one_checks_every_event(catalog: Catalog, telemetry: Telemetry) -> None:

@@ -36,6 +36,8 @@ MAX_ELEMENTS: Final = 100
 # limit.
 _MAX_TRACKED_NAMES: Final = 1024
 
+_GOLDEN_RATIO: Final = (1 + 5**0.5) / 2
+
 _Check: TypeAlias = "Callable[[Any], str]"
 
 _log = logging.getLogger(__name__)
@@ -265,9 +267,8 @@ def enforce(
     if mode == "report" or rate == 1:
         return telemetry.observe(report)
 
-    # Check the first occurrence of each event and then every nth, because random sampling could
-    # miss rare events.
-    interval = round(1 / rate)
+    # Random sampling could miss a rare event, and a fixed stride could miss a periodic violation.
+    # The fractional parts of the golden ratio's multiples start at 0, are uniform and never repeat.
     counters: dict[str, count[int]] = {}
 
     def sample(event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
@@ -278,7 +279,7 @@ def enforce(
                 if len(counters) >= _MAX_TRACKED_NAMES
                 else counters.setdefault(event, count())
             )
-        if next(counter) % interval == 0:
+        if next(counter) * _GOLDEN_RATIO % 1 < rate:
             report(event, measurements, metadata)
 
     return telemetry.observe(sample)
