@@ -206,3 +206,26 @@ def test_attributes_determine_quantity_and_kind() -> None:
     }
     assert classes["grid energy"] == ("energy", None)
     assert classes["battery soc"] == ("battery", "measurement")
+
+
+def test_sum_with_an_invalid_term_is_skipped() -> None:
+    text = """
+power:
+  source: calc
+  add:
+  - {DEVICE, register: {address: 1, type: input, decode: uint16}}
+  - {DEVICE, register: {address: 70000, type: input, decode: uint16}}
+""".replace("DEVICE", DEVICE)
+
+    (device,) = read(text, FILE) or []
+
+    assert decode_registers(device, {1: 5}) == {"power 1": 5}
+    assert "terms" in device.left_out[-1]
+
+
+def test_bool16_without_a_bitmask_asks_for_one() -> None:
+    text = f"enabled: {{{DEVICE}, register: {{address: 1, type: input, decode: bool16}}}}"
+
+    (device,) = read(text, FILE) or []
+
+    assert "bitmask" in device.left_out[0]

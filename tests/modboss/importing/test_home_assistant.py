@@ -327,3 +327,12 @@ def test_switch_that_is_verified_by_a_bit_ignores_its_commands():
     )
     assert not device.left_out
     assert device.mappings[0]["codec"] == "boolean"
+
+
+def test_state_register_with_an_empty_list_of_addresses_is_skipped() -> None:
+    entity = "target_temp_register: 11\nhvac_mode_register: {address: [], values: {state_off: 0}}"
+
+    device = import_entity(entity, "climates")
+
+    assert [mapping["address"] for mapping in device.mappings] == [10, 11]
+    assert any("hvac_mode" in omission and "address" in omission for omission in device.left_out)

@@ -263,7 +263,7 @@ def _mapping_options(register: YamlMapping) -> dict[str, Any]:
     if encoding == "bool16":
         number = int(str(mask), 0)
         if number.bit_count() != 1:
-            raise ValueError(f"true if any bit of {mask} is set; heliograph supports only one bit")
+            raise ValueError(f"heliograph needs a bitmask with exactly one bit set, got {mask}")
         return {**mapping, "bit": number.bit_length() - 1}
     if mask:
         raise ValueError(
@@ -292,6 +292,9 @@ def _build_device(entries: _DeviceEntries, interval_s: float) -> ConfiguredDevic
     names: dict[_Value, str | None] = {}
     for value in entries.values:
         name = " ".join(value.path) if len(entries.meters) > 1 else value.path[-1]
+        if any(names[part] is None for part in value.parts):
+            device.skip_item(value.line, name, "one of its terms was skipped")
+            continue
         parts = {"add": [names[part] for part in value.parts]} if value.parts else {}
         mapping = {"name": name, **value.mapping, **parts}
         if "unit" in mapping and (meaning := _infer_meaning(name)):

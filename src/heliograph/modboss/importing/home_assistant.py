@@ -481,7 +481,7 @@ def _import_states(states: Any, name: str, entity: YamlMapping, device: Collecte
     mapping = {
         "name": name,
         "type": _entity_object_type(states, "input_type", "holding"),
-        "address": address[0] if isinstance(address, YamlList) else address,
+        "address": next(iter(address), None) if isinstance(address, YamlList) else address,
         "codec": "uint16",
         "enum": enum,
         "unlisted": "number",
