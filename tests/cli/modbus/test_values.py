@@ -230,3 +230,12 @@ def test_ranges_are_grouped_by_object_type() -> None:
 
 def test_range_without_a_count_has_the_size_of_its_codec() -> None:
     assert parse_ranges(["holding:4:float32"]) == {"holding_register": [range(4, 6)]}
+
+
+@pytest.mark.parametrize(("first", "last"), [("at 3", "every 10"), ("every 10", "at 3")])
+def test_fault_clause_that_replaces_another_prints_a_warning(first, last, capsys) -> None:
+    expected = parse_fault(f"silence {last}")
+    assert not capsys.readouterr().err
+
+    assert parse_fault(f"silence {first} {last}") == expected
+    assert "only the last" in capsys.readouterr().err

@@ -88,6 +88,8 @@ def serve(
             raise click.BadParameter(str(error), ctx, param_hint="--fault") from None
     if (over == "tls") != (cert is not None):
         raise click.UsageError("--over tls and --cert must be used together", ctx)
+    if cert is None and (key or ca):
+        output.note("Warning: TLS is off, because --key and --ca need --over tls and --cert.")
     context = _ssl_context(cert, key, ca) if cert is not None else None
     try:
         server = VirtualServer(
@@ -267,6 +269,8 @@ def parse_fault(text: str) -> tuple[tuple[Fault, ...], dict[str, Any]]:
     for match in _CLAUSE.finditer(clauses):
         parsed += match[0]
         word, value = match[1], match[2]
+        if word in {"at", "every"} and "calls" in conditions:
+            click.echo(f"Warning: in {text!r}, only the last `at` or `every` applies.", err=True)
         if word == "for":
             conditions["names"] = value.split(",")
         elif word == "on" and value in {"reads", "writes"}:

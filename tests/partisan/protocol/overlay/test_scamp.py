@@ -475,3 +475,11 @@ def test_views_have_logarithmic_size_and_connect_the_cluster(kind: Kind, seed: i
 
     assert components(graph) == [60]
     assert 8 < sum(map(len, graph)) / 60 < 40  # (c + 1) ln 60 is 25
+
+
+@pytest.mark.parametrize(("name", "value"), [("view", 0), ("copies", -1)])
+def test_config_warns_of_a_size_below_its_minimum(name, value):
+    with pytest.warns(UserWarning, match=name) as warned:
+        ScampConfig(**{name: value})
+
+    assert warned[0].filename == __file__
