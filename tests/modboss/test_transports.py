@@ -12,7 +12,16 @@ from typing import Any
 
 import pytest
 
-from heliograph.modboss import RtuOverTcp, Serial, Tcp, Tls, Transport, Udp, transport_from_url
+from heliograph.modboss import (
+    Link,
+    RtuOverTcp,
+    Serial,
+    Tcp,
+    Tls,
+    Transport,
+    Udp,
+    transport_from_url,
+)
 from heliograph.modboss.transports import full_url
 from tests.support.modbus import certificate_files
 
@@ -147,13 +156,60 @@ def test_port_and_host_types_are_checked(port: Any) -> None:
         Tcp(5)  # type: ignore[arg-type]  # on purpose
 
 
-def test_user_info_is_rejected_without_showing_the_password() -> None:
-    with pytest.raises(
-        ValueError, match=r"^transport '10\.0\.0\.7': Modbus has no users"
-    ) as raised:
-        transport_from_url("tcp://me:secret@10.0.0.7")
+@pytest.mark.parametrize(
+    "url",
+    [
+        "tcp://me:plum@plc",
+        "me:plum@plc:502",
+        "tsl://me:plum@plc",
+        "tcp:/me:plum@plc",
+        "rtu://me:plum@plc",
+        "tcp://me:plum@plc:port",
+        "tcp://me:plum@plc?timeout",
+        "tcp://tcp://me:plum@plc",
+        "tls://me:plum@plc?password=a@plum",
+        *[f"tcp://me:plum{delimiter}plum@plc" for delimiter in "/?#@[ \n"],
+    ],
+)
+def test_user_info_is_rejected_without_showing_the_password(url: str) -> None:
+    with pytest.raises(ValueError, match=r"@plc.*no users") as raised:
+        transport_from_url(url)
 
-    assert "secret" not in str(raised.value)
+    assert "plum" not in str(raised.value)
+
+
+@pytest.mark.parametrize("url", ["tcp://me:plum@plc", "tls://plc?password=plum"])
+@pytest.mark.parametrize(("create", "error"), [(Tcp, ValueError), (Link, TypeError)])
+def test_misplaced_url_is_rejected_without_showing_the_password(create, error, url) -> None:
+    with pytest.raises(error, match="host") as raised:
+        create(url)
+
+    assert "plum" not in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("url", "transport"),
+    [
+        ("tls://plc:802?certificate=me@site.pem", Tls("plc", certificate="me@site.pem")),
+        ("rtu:///dev/bus:1@2", Serial("/dev/bus:1@2")),
+        ("/dev/bus@2", Serial("/dev/bus@2")),
+        ("rtu://./bus@2", Serial("./bus@2")),
+        ("rtu://spy:///dev/bus@2", Serial("spy:///dev/bus@2")),
+    ],
+)
+def test_at_sign_in_a_path_or_option_is_not_user_info(url, transport) -> None:
+    assert transport_from_url(url) == transport
+
+
+@pytest.mark.parametrize(
+    ("query", "warns"),
+    [("ca=", True), ("password=plum&ca=&timeout=1", True), ("ca=ca.pem", False), ("", False)],
+)
+def test_empty_ca_logs_a_warning(query, warns, caplog) -> None:
+    transport_from_url(f"tls://plc?{query}")
+
+    assert ("ca is empty" in caplog.text) == warns
+    assert "plum" not in caplog.text
 
 
 def test_repr_omits_the_key_password() -> None:

@@ -274,3 +274,11 @@ def test_field_with_nonconsecutive_addresses_is_omitted():
     (device,) = read(f"[[inputs.modbus]]\nholding_registers = [{field}]\n", Path("telegraf.conf"))
     assert not device.mappings
     assert "not consecutive" in device.left_out[0]
+
+
+@pytest.mark.parametrize("controller", ["udp://me:plum@plc", "tcp://me:plum@$PLC"])
+def test_invalid_controller_is_reported_without_its_password(controller: str) -> None:
+    (device,) = read(REGISTERS.replace("tcp://127.0.0.1:1502", controller), FILE) or []
+
+    assert "***@" in repr(device)
+    assert "plum" not in repr(device)

@@ -25,7 +25,7 @@ from heliograph.modboss.importing.configured_devices import (
 from heliograph.modboss.importing.foreign_yaml import YamlMapping
 from heliograph.modboss.importing.go_durations import seconds_in
 from heliograph.modboss.importing.sheets import TableError
-from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Transport
+from heliograph.modboss.transports import RtuOverTcp, Serial, Tcp, Transport, redact_password
 
 _LINE_KEY: Final = "line in the file"
 _HEADER: Final = r"^[ \t]*\[\[[ \t]*inputs[ \t]*\.[ \t]*modbus\b[^\n]*"
@@ -385,18 +385,19 @@ def _batch_limit_options(quirks: YamlMapping) -> dict[str, Any]:
 def _build_transport(plugin: YamlMapping) -> Transport:
     """Return the device's transport. Raise ValueError if it cannot be determined."""
     controller = str(plugin.get("controller", ""))
+    redacted = redact_password(controller)
     if not controller or "$" in controller:
         raise ValueError(
-            f"the controller {controller!r} is not in this file; specify the device's URL"
+            f"the controller {redacted!r} is not in this file; specify the device's URL"
         )
     framing = _FRAMINGS.get(str(plugin.get("transmission_mode")))
-    parts = urlsplit(controller)
+    parts = urlsplit(redacted)
     if parts.scheme == "tcp":
         if framing:
             return RtuOverTcp(parts.hostname or "", parts.port or 502, framing=framing)
         return Tcp(parts.hostname or "", parts.port or 502)
     if parts.scheme not in {"file", ""}:
-        raise ValueError(f"the controller {controller!r} is neither tcp:// nor file://")
+        raise ValueError(f"the controller {redacted!r} is neither tcp:// nor file://")
     options = {
         "baudrate": plugin.get("baud_rate"),
         "bytesize": plugin.get("data_bits"),
