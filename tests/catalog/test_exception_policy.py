@@ -81,6 +81,7 @@ EVENTS = [
 ]
 
 
+@pytest.mark.security
 def test_handlers_only_show_the_exception_class(
     catalog: Catalog, tmp_path, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -141,6 +142,7 @@ def test_failure_logs_only_show_the_exception_class(
     assert SECRET not in caplog.text
 
 
+@pytest.mark.security
 @pytest.mark.medium
 @pytest.mark.parametrize("record", [False, True])
 def test_export_only_has_the_exception_class(tmp_path, record: bool) -> None:

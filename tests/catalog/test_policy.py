@@ -342,6 +342,7 @@ def test_known_catalog_overrides_an_exported_one_that_is_outdated(order):
     assert_redacted(output.getvalue())
 
 
+@pytest.mark.security
 @pytest.mark.medium
 def test_sensitive_attribute_is_omitted_from_another_catalogs_events(collector):
     lobby = """\
@@ -388,6 +389,7 @@ def test_alias_and_bound_key_of_an_unexported_catalog_are_redacted(collector, ca
     assert "draft" not in caplog.text
 
 
+@pytest.mark.security
 @pytest.mark.medium
 def test_sensitive_context_field_is_redacted_in_logs_and_baggage(collector, caplog):
     headers: dict[str, str] = {}
@@ -421,6 +423,7 @@ def test_snapshot_repr_omits_undeclared_bound_fields_if_a_catalog_is_unreadable(
     assert_redacted(repr(list(events)))
 
 
+@pytest.mark.security
 @pytest.mark.medium
 def test_handler_redacts_the_urls_of_a_typed_module():
     text = VAULT.replace("brief: Door", "brief: Door, attribute: url.full")
@@ -485,6 +488,7 @@ def test_observer_of_a_node_can_opt_out_of_redaction(collector):
 BROKEN = VAULT + "nonsense: 1\n"
 
 
+@pytest.mark.security
 @pytest.mark.medium
 @pytest.mark.parametrize("consumer", ["Console", "JsonLines", "LogLine"])
 @pytest.mark.parametrize("supply", ["environment", "pyproject.toml", "missing file"])
@@ -512,6 +516,7 @@ def test_handler_withholds_a_mapping_that_cannot_be_read():
     assert output.getvalue().split()[1:] == ["vault.opened"]
 
 
+@pytest.mark.security
 @pytest.mark.medium
 @pytest.mark.parametrize("supply", ["telemetry_catalogs", "entry point"])
 def test_failed_assertion_withholds_the_values_of_an_unreadable_catalog(supply, monkeypatch):

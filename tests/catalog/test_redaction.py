@@ -37,6 +37,7 @@ HARMLESS_NAMES = """
 """
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("name", SECRET_NAMES.split())
 def test_secret_names(name):
     assert is_secret(name)
@@ -65,6 +66,7 @@ def test_strings_and_codes_under_a_secret_name_are_secret(name, value):
     assert Secrets().without({name: value}) == {}
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(
     ("url", "route", "expected"),
     [
@@ -107,6 +109,7 @@ def test_url_redaction(url, route, expected):
 DJANGO_TOKEN = "dk7971-568ff095380c2f003b40c03fd31043b5"
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(
     ("template", "token"),
     [
@@ -234,6 +237,7 @@ TEXTS_WITH_SECRETS = [
 ]
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(("text", "expected"), TEXTS_WITH_SECRETS)
 def test_text_redaction(text, expected):
     assert redact_text(text) == expected
@@ -288,6 +292,7 @@ def test_harmless_text_is_unchanged(text):
     assert Secrets().text(text) == text
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
@@ -313,6 +318,7 @@ def test_pairs_in_structured_values_are_redacted():
     assert Secrets().without({"headers": pairs}) == {"headers": [["X-Api-Key", "***"], *pairs[1:]]}
 
 
+@pytest.mark.security
 def test_paths_in_text_are_redacted_once_their_route_is_known():
     redactor = Secrets()
     for route in "/reset/<token>", "/<token>", "/orders/<id>":

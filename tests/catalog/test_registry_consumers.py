@@ -233,6 +233,7 @@ def test_handler_withholds_values_if_catalogs_cannot_be_parsed(source, site, cap
     assert "withheld" in caplog.text
 
 
+@pytest.mark.security
 @pytest.mark.medium
 @pytest.mark.parametrize("given", ["all", "another", "none"])
 def test_ready_made_handlers_redact_sensitive_fields(source, site, caplog, given):

@@ -103,6 +103,7 @@ def test_exit_without_enter_has_no_effect() -> None:
     assert heliograph.bound() == {}
 
 
+@pytest.mark.security
 def test_tasks_inherit_fields_and_are_isolated_from_each_other() -> None:
     async def request(tenant: str) -> Mapping[str, Any]:
         heliograph.bind(tenant=tenant)

@@ -154,6 +154,7 @@ def nested(form: bytes, times: int, end: bytes = b"j") -> bytes:
     return b"\x83" + form * times + b"j" + (end * times if form[:1] == b"l" else b"")
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("form", [b"h\x01", b"i\0\0\0\x01", b"l\0\0\0\x01", b"t\0\0\0\x01a\x01"])
 def test_nesting_depth_is_limited(form: bytes) -> None:
     decode(nested(form, 128))
@@ -232,6 +233,7 @@ def test_default_element_limit_applies_to_large_frames() -> None:
     assert decode_forward(forward + encode((large,))[1:]) == ("sink", (large,))
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(
     "raw",
     [

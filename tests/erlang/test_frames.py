@@ -89,6 +89,7 @@ def test_declared_frame_length_allocates_no_memory() -> None:
     assert peak < 10_000
 
 
+@pytest.mark.security
 def test_oversized_frame_raises_after_earlier_frames_are_yielded() -> None:
     reader = FrameReader(limit=10)
     frames = reader.feed(frame(b"x" * 10) + b"\x00\x00\x00\x0b")

@@ -85,6 +85,7 @@ def test_undeclared_keys_are_only_masked_on_events_with_a_sensitive_field(source
         assert written(event, {"cost": 9}, {"debug": "x"}) == {"cost": 9, "debug": "x"}
 
 
+@pytest.mark.security
 @pytest.mark.medium
 def test_every_handler_masks_and_one_warning_names_the_keys(caplog):
     caplog.set_level(logging.INFO)

@@ -43,6 +43,7 @@ def record_payment(*definitions: metrics.Definition, **metadata: Any) -> dict[st
     }
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("definitions", [(SALARY, DAYS), (DAYS, SALARY)])
 def test_sensitive_measurement_is_skipped_in_any_order(definitions: Any) -> None:
     assert record_payment(*definitions) == {"payroll.paid.days": ({}, 20)}
@@ -59,6 +60,7 @@ def test_sensitive_tag_is_still_available_to_filters() -> None:
     assert record_payment(tagged, others) == {"payroll.paid.tagged": ({}, 1)}
 
 
+@pytest.mark.security
 def test_sensitive_tag_is_omitted_from_the_result_of_tag_values() -> None:
     tagged = metrics.counter(
         "payroll.paid.count",

@@ -35,6 +35,7 @@ def series_of(aggregate: metrics.Aggregate) -> list[tuple[Any, Any]]:
     return [(*point.attributes.values(), point.value) for point in points]
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(
     "options",
     [

@@ -156,6 +156,7 @@ def test_port_and_host_types_are_checked(port: Any) -> None:
         Tcp(5)  # type: ignore[arg-type]  # on purpose
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(
     "url",
     [
@@ -235,6 +236,7 @@ def test_full_url_omits_the_key_password() -> None:
     assert full_url(transport) == "tls://plc:802?certificate=c.pem&key=k.pem"
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(
     "url",
     [

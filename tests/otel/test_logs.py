@@ -83,6 +83,7 @@ def test_event_with_log_disabled_is_not_logged(harness: BridgeHarness) -> None:
     assert harness.log_bridge.emitter("bakery.tick", Policy()) is None
 
 
+@pytest.mark.security
 def test_sensitive_and_unexported_fields_are_omitted(harness: BridgeHarness) -> None:
     harness.telemetry.execute("bakery.door.opened", {"count": 1}, {"customer": "Ann", "inner": 1})
 

@@ -63,6 +63,7 @@ def fail_in_outer_span(telemetry):
             raise RuntimeError(f"no record of {error}") from error
 
 
+@pytest.mark.security
 def test_value_is_masked_in_its_span_and_in_a_chained_exception_of_an_outer_one(app, collector):
     fail_in_outer_span(app.telemetry)
     app.flush()
@@ -263,6 +264,7 @@ def logged(collector):
     return [log for log in collector.logs if log.source.scope.name == "desk"]
 
 
+@pytest.mark.security
 @pytest.mark.thorough
 def test_logging_records_are_masked_but_local_output_is_not(collector):
     script = """

@@ -30,6 +30,7 @@ def details(email="ann@shop.example"):
     return {"users": [{"email": email, "plan": "gold"}]}
 
 
+@pytest.mark.security
 def test_declared_and_bound_fields_and_results_are_masked_in_a_copy(collector):
     original = details()
     with (

@@ -145,6 +145,7 @@ def run_steps(order: str, collector: FakeCollector, **steps: Callable[[], object
             steps[step]()
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("order", ["load configure emit", "configure load emit"])
 @pytest.mark.parametrize("source", ["module", "file", "both"])
 def test_worker_withholds_the_same_fields_and_has_the_same_metrics(order, source, collector):

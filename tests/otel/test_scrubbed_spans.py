@@ -127,6 +127,7 @@ def scrubbed(setup, application, monkeypatch, tmp_path):
         yield starters[setup.rpartition("-")[2]]
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("fails", [False, True])
 def test_replaced_attribute_stays_replaced(scrubbed, fails):
     app = scrubbed(replace_address)

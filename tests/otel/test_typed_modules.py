@@ -143,6 +143,7 @@ def test_module_exports_the_same_data_as_its_file(imported, dispatcher, caplog):
     assert [item.attributes for item in (*deployed.spans, *deployed.logs)] == [attributes] * 4
 
 
+@pytest.mark.security
 @pytest.mark.medium
 @in_either_order
 @pytest.mark.parametrize("stricter", ["file", "module"])

@@ -36,6 +36,7 @@ def test_body_chunks_are_joined():
     assert read([]) == b""
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(("parts", "length"), [([], "101"), ([bytes(60), bytes(41)], None)])
 def test_oversized_body_is_rejected_with_413(parts, length):
     with pytest.raises(BodyError, match="100 ") as raised:
@@ -66,6 +67,7 @@ def test_deflate_uses_the_zlib_format(body: bytes) -> None:
     assert decompress_body(zlib.compress(body), "Deflate") == body
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("limit", [0, 1, 5, 6])
 def test_decompression_limit_is_exact(limit: int) -> None:
     body = gzip.compress(bytes(limit))

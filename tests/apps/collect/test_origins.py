@@ -67,6 +67,7 @@ def send_from_origin(
     return http_request(url, method=method, body=body, headers=base_headers | extra_headers)
 
 
+@pytest.mark.security
 def test_preflight_succeeds_only_for_allowed_origins() -> None:
     preflight = {
         "Access_Control_Request_Method": "POST",

@@ -493,6 +493,7 @@ def test_scope_event_name_and_structured_body_are_redacted() -> None:
     assert printed["body"] == {"password": "***", "users": [{"name": "Ada", "token": "***"}]}
 
 
+@pytest.mark.security
 def test_printed_output_is_redacted() -> None:
     attributes = {"http.route": "/join/{token}", "url.path": "/join/hunter2", "cookie": "hunter2"}
     batch = Batch(

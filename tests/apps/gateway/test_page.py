@@ -224,6 +224,7 @@ async def test_page_shows_values_with_alarm_limits_first(tmp_path: Path) -> None
     assert detail["name"] == "pump"
 
 
+@pytest.mark.security
 @virtual_time
 async def test_page_is_local_only_unless_authenticated_is_set(tmp_path: Path) -> None:
     async with (
@@ -244,6 +245,7 @@ async def test_page_is_local_only_unless_authenticated_is_set(tmp_path: Path) ->
         assert status == 200
 
 
+@pytest.mark.security
 @pytest.mark.medium
 @virtual_time
 async def test_public_address_requires_a_token_that_survives_a_restart(

@@ -109,6 +109,7 @@ def test_page_recovers_from_a_corrupt_file_and_a_deleted_directory() -> None:
     assert not file.parent.exists()
 
 
+@pytest.mark.security
 def test_foreign_host_header_is_rejected() -> None:
     """A site whose name resolves to this machine could read the page otherwise."""
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
@@ -116,6 +117,7 @@ def test_foreign_host_header_is_rejected() -> None:
         assert http_get(page.url, headers={"Host": "localhost"})
 
 
+@pytest.mark.security
 @pytest.mark.medium
 def test_non_loopback_address_requires_the_token() -> None:
     with ReceivedPage(PublicAddress("127.0.0.1", 0)) as page:

@@ -186,6 +186,7 @@ def test_render_rejects_a_metric_without_values(metric: str, message: str) -> No
         standalone.render(document)
 
 
+@pytest.mark.security
 @pytest.mark.medium
 def test_module_omits_fields_sensitive_in_a_shared_catalog(tmp_path: Path) -> None:
     field = "type: string, brief: Name, attribute: buyer.name"

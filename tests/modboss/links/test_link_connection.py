@@ -128,6 +128,7 @@ async def test_failed_connect_also_fails_queued_requests() -> None:
     assert len(events) == 1
 
 
+@pytest.mark.security
 @pytest.mark.medium
 @real_time
 async def test_invalid_tls_credentials_fail_the_connection(tmp_path: Path) -> None:

@@ -119,6 +119,7 @@ with heliograph.span("kiosk.checkout"):
     assert completed.stderr.count("processor Failing failed") == 1
 
 
+@pytest.mark.security
 def test_only_the_items_for_which_a_processor_fails_are_withheld_and_counted(collector):
     script = """
 import contextlib

@@ -32,6 +32,7 @@ def test_json_stays_valid_if_a_string_has_an_unterminated_secret():
     assert json.loads(body) == {"note": "password=***", "count": 1}
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("secret", ["a, b}", 'it\'s "x"\\', 1234, ""])
 def test_printed_scalar_is_masked_and_its_neighbors_are_kept(secret):
     body = exported_body("it's " + repr({"email": secret, "count": 1}))

@@ -390,6 +390,7 @@ logger("shop", handler(filter=scrub)).info("paid", extra={"order": Detached()})
     assert bodies["shop"] == ["paid"]
 
 
+@pytest.mark.security
 def test_record_is_withheld_and_counted_if_a_filter_or_formatter_raises(collector):
     script = """
 class Failing(logging.Formatter):

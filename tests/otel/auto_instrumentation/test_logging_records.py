@@ -188,6 +188,7 @@ def test_extra_object_is_converted_with_str(exported: list[Any], log: logging.Lo
     assert exported[0].attributes["ship"] == "Gray Heron"
 
 
+@pytest.mark.security
 def test_secret_fields_are_omitted_or_redacted(exported: list[Any], log: logging.Logger) -> None:
     fields = {
         "user": {"id": 7, "password": "opensesame"},

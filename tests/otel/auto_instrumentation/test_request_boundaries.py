@@ -200,6 +200,7 @@ def test_aborted_django_request_records_the_exit(collector):
     assert (spans[0].status, exceptions_of(spans[0])) == ("error", {"SystemExit"})
 
 
+@pytest.mark.security
 def test_request_does_not_inherit_the_fields_of_one_that_ended_in_another_context():
     with heliograph.bind(region="north"):
         upload = HandledRequest()

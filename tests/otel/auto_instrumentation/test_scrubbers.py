@@ -91,6 +91,7 @@ def span_addresses(collector):
     return {span.name: span.attributes["to"] for span in collector.spans}
 
 
+@pytest.mark.security
 @pytest.mark.slow
 @pytest.mark.parametrize("method", ["spawn", "forkserver"])
 def test_worker_withholds_and_counts_until_it_has_the_processors(run, collector, method):

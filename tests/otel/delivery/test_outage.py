@@ -488,6 +488,7 @@ class TestTls:
             assert bridge.flush(WAIT_TIMEOUT_S), bridge.health()
             assert len(receiver.accepted("traces")) == 1
 
+    @pytest.mark.security
     @pytest.mark.thorough
     @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
     @pytest.mark.parametrize("mismatch", ["unknown authority", "plain client", "plain server"])

@@ -82,6 +82,7 @@ def test_redacted_copy_differs_from_the_span_only_in_its_url(limit):
     assert span.attributes["url.full"] == URL
 
 
+@pytest.mark.security
 def test_urls_of_events_and_links_are_redacted_in_a_copy():
     limits = SpanLimits(max_event_attributes=2, max_link_attributes=2)
     tracer = TracerProvider(span_limits=limits, shutdown_on_exit=False).get_tracer("shop")

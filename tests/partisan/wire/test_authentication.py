@@ -93,6 +93,7 @@ def test_every_corrupted_challenge_fails_the_exchange():
             acceptor.receive(make_pair()[0].receive(frame))
 
 
+@pytest.mark.security
 def test_proofs_cannot_be_replayed_or_reflected():
     dialer, acceptor = make_pair()
     response = dialer.receive(acceptor.challenge)

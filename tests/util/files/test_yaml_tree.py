@@ -142,6 +142,7 @@ def nested_lists(levels: int) -> str:
     return "a: " + "[" * levels + "]" * levels
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
@@ -288,6 +289,7 @@ def test_maximum_depth_is_accepted() -> None:
     assert problems_of(nested_lists(MAX_DEPTH - 1)) == []
 
 
+@pytest.mark.security
 def test_alias_bomb_is_rejected_without_expanding_it() -> None:
     lines = ["a0: &a0 [x, x, x, x, x, x, x, x, x, x]"]
     lines += [f"a{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 10)}]" for n in range(1, 30)]

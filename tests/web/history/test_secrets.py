@@ -47,6 +47,7 @@ def test_attribute_with_a_similar_name_is_kept(name: str) -> None:
     assert Secrets().without({name: 5}) == {name: 5}
 
 
+@pytest.mark.security
 def test_sensitive_attributes_come_from_the_catalog() -> None:
     names = sensitive_attributes(Catalog([load_text(CATALOG, "shop.yaml")]))
     assert Secrets(names).without({"shop.card": "4111", "shop.order": 7}) == {"shop.order": 7}
@@ -70,6 +71,7 @@ def test_secrets_in_text_are_redacted(text: str, redacted: str) -> None:
     assert Secrets().without({"url.full": text}) == {"url.full": redacted}
 
 
+@pytest.mark.security
 @pytest.mark.medium
 def test_database_file_contains_no_secrets(tmp_path: Path) -> None:
     """The secret is in every part of a span, a log record and a metric."""

@@ -40,6 +40,7 @@ def log_in(request, **options):
     return request("/login", {"Heliograph-Token": TOKEN}, **options).headers["Set-Cookie"]
 
 
+@pytest.mark.security
 @pytest.mark.parametrize(
     ("settings", "headers", "expected"),
     [
@@ -69,6 +70,7 @@ def test_403_response_explains_the_token(mount):
     assert "authenticated" not in text
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("wrong", ["", TOKEN[:-1], f"{TOKEN}x", "ä" * 20])
 def test_wrong_token_is_rejected(mount, wrong):
     request = mount(token=TOKEN)
@@ -81,6 +83,7 @@ def test_token_in_the_query_is_not_accepted(mount):
     assert mount(token=TOKEN)(f"/login?token={TOKEN}").status_code == 401
 
 
+@pytest.mark.security
 @pytest.mark.medium
 def test_environment_variable_is_the_default_token(mount, monkeypatch):
     monkeypatch.setenv("HELIOGRAPH_PAGE_TOKEN", f"{TOKEN}\n")
@@ -139,6 +142,7 @@ def test_cookie_is_protected_and_omits_the_token(mount):
     assert TOKEN not in log_in(request)
 
 
+@pytest.mark.security
 @pytest.mark.medium
 def test_cookie_is_bound_to_token_path_service_and_time(mount, monkeypatch):
     request = mount(token=TOKEN)
@@ -184,6 +188,7 @@ def test_header_capture_does_not_export_the_token(tmp_path):
     assert TOKEN not in exported
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("result", [True, False, None, 1, "admin", LookupError("no session")])
 def test_authorize_must_return_true(mount, tmp_path, caplog, result):
     def authorize(_):

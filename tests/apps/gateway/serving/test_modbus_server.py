@@ -219,6 +219,7 @@ async def test_idlest_client_is_evicted_at_the_connection_limit(tmp_path, plant)
     assert [event.metadata["reason"] for event in events] == [reason]
 
 
+@pytest.mark.security
 @virtual_time
 async def test_client_outside_the_allowlist_is_disconnected(tmp_path, plant):
     with capture("gateway.client.refused") as events:
