@@ -258,6 +258,7 @@ CONSUMERS = {
 
 # `tests/privacy` crosses the sources with the outputs. Here, each consumer gets one catalog from
 # the code and one that it has to discover, and each other source is tried with one consumer.
+@pytest.mark.security
 @pytest.mark.parametrize("order", ["catalog first", "consumer first"])
 @pytest.mark.parametrize(
     ("supply", "consumer"),
@@ -795,6 +796,7 @@ def test_concurrent_declarations_are_all_recorded():
     assert len(record.policy.class_only) == 200
 
 
+@pytest.mark.security
 @pytest.mark.thorough
 @pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
 def test_child_process_inherits_a_catalog_that_was_loaded_in_code(collector, method):

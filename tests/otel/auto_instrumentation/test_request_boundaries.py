@@ -218,6 +218,7 @@ class TestStreamedBody:
     def span(self):
         return TracerProvider(shutdown_on_exit=False).get_tracer("web").start_span("GET")
 
+    @pytest.mark.security
     def test_span_and_fields_are_only_current_during_a_chunk(self, span):
         def chunks():
             yield trace.get_current_span(), dict(heliograph.bound())
