@@ -131,11 +131,11 @@ newest: ## test against the newest allowed versions of the dependencies
 
 ##@ Measurements
 
-bench: $(DEV) $(VENV)/.baselines ## run the benchmarks and update their page; ARGS="--only core"
+bench: $(DEV) $(VENV)/.baselines ## run the benchmarks and update their pages; ARGS="--only core" only prints
 	@$(BIN)/python -m scripts.generate catalog-cache
-	$(BIN)/python -m benchmarks --results docs/contributing/benchmarks.json $(ARGS)
+	$(BIN)/python -m benchmarks $(or $(ARGS),--publish)
 
-counts: $(DEV) ## compare instruction counts with the last release's; ARGS="--release 0.3.0 --only web"
+counts: $(DEV) ## check the budgets for instructions, memory and counts; ARGS="--only web" or ARGS=--record
 	$(BIN)/python -m benchmarks.counts $(ARGS)
 
 simulate: $(DEV) ## simulate clusters of 10,000 nodes, into build/simulations; ARGS="failures"

@@ -12,14 +12,16 @@ import argparse
 import json
 import pkgutil
 import sys
-import time
 from pathlib import Path
 from typing import Any
 
 import benchmarks
+from benchmarks import page
+from benchmarks.claims import Outcome
 from benchmarks.harness import Effort, Row, conditions, table
-from benchmarks.page import markdown, not_measured
 from benchmarks.part import measure_part
+
+EXIT_UNCHECKED = 69
 
 
 def parts() -> list[str]:
@@ -33,16 +35,18 @@ def parts() -> list[str]:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the benchmarks. Return 1 if a part fails, or if the check of `--check` fails."""
+    """Run the benchmarks, and return the exit status, which is 1 if a part fails."""
     known = parts()
     parser = argparse.ArgumentParser(prog="python -m benchmarks", description=__doc__)
     parser.add_argument("--only", action="append", choices=known, help="run this part (repeatable)")
     parser.add_argument("--json", action="store_true", help="print JSON instead of tables")
     parser.add_argument(
-        "--check", action="store_true", help="exit with 1 if a threshold is missed or not measured"
+        "--check",
+        action="store_true",
+        help="exit with 1 if a claim is missed, and with 69 if something couldn't be checked",
     )
     parser.add_argument(
-        "--results", type=Path, help="write the results to this JSON file, and a page next to it"
+        "--publish", action="store_true", help="update these parts in results.json and on the pages"
     )
     parser.add_argument("--rounds", type=int, default=Effort.rounds, help="default: %(default)s")
     parser.add_argument(
@@ -57,34 +61,39 @@ def main(arguments: list[str] | None = None) -> int:
     except ValueError as error:
         parser.error(str(error))
 
-    began = time.monotonic()
-    run = {**conditions(), "rounds": effort.rounds, "share": effort.share}
+    run = {**conditions(), "share": effort.share}
     report: dict[str, dict[str, Any]] = {}
     for name in options.only or known:
-        part = report[name] = measure_part(name, effort)
+        part = report[name] = run | measure_part(name, effort)
+        if options.publish:
+            save_part(name, part)
         if not options.json:
             rows = map(Row.from_json, part["rows"])
             print(table(part["title"], rows, part["facts"]), end="\n\n", flush=True)
     if options.json:
         print(json.dumps(report, indent=2))
-    if options.results is not None:
-        if options.only:
-            print(f"{options.results} was not updated, because of --only", file=sys.stderr)
-        else:
-            results = {"run": {**run, "seconds": time.monotonic() - began}, "parts": report}
-            write(options.results, results)
-    if skipped := not_measured(report):
+    if options.publish:
+        page.write_pages()
+    if skipped := page.not_measured(report):
         print(f"Not measured: {'; '.join(skipped)}", file=sys.stderr)
-    failed = any("failure" in each for each in report.values())
-    missed = any(not row["met"] for each in report.values() for row in each["rows"])
-    return 1 if failed or (options.check and (missed or skipped)) else 0
+    if any("failure" in part for part in report.values()):
+        return 1
+    return check_status(report) if options.check else 0
 
 
-def write(path: Path, results: dict[str, Any]) -> None:
-    """Write the results of a run as JSON and as a Markdown page."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.write_text(json.dumps(results, indent=2) + "\n", "utf-8")
-    path.with_suffix(".md").write_text(markdown(results), "utf-8")
+def check_status(report: page.Results) -> int:
+    """Return the exit status for `--check`, which goals don't affect."""
+    outcomes = {row.claim_outcome for row in page.all_rows(report)}
+    if Outcome.MISSED in outcomes:
+        return 1
+    return EXIT_UNCHECKED if Outcome.UNCHECKED in outcomes or page.not_measured(report) else 0
+
+
+def save_part(name: str, part: page.Results) -> None:
+    """Replace one part in the results file, so that an interrupted run keeps its finished parts."""
+    results = page.load_results() | {name: part}
+    current = {key: results[key] for key in parts() if key in results}
+    page.RESULTS_FILE.write_text(json.dumps(current, indent=2) + "\n", "utf-8")
 
 
 if __name__ == "__main__":

@@ -2,7 +2,7 @@
 """Compare heliograph's own code with the libraries that could replace it.
 
 `python -m benchmarks.dependencies` prints the figures for `dependencies.md`, the last section of
-the benchmarks page. They explain design decisions and have no thresholds, so `make bench` doesn't
+the full results. They explain design decisions and have no thresholds, so `make bench` doesn't
 measure them.
 
 *   Late response: a simulated device responds to a read after the client has given up. The client

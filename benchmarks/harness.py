@@ -3,7 +3,7 @@
 
 A case compares heliograph with baselines: minimal hand-written code, or another library. The sides
 run in alternating rounds, so that other activity on the machine affects them equally. Each round
-yields one ratio, and the result is the median of those ratios.
+yields one ratio, and `compared` summarizes the middle half of those rounds.
 
 A side is a function that takes the number of repetitions and contains its own loop,
 `for _ in repeat(None, times)`. The loop's overhead is the same on every side and is not subtracted.
@@ -13,6 +13,7 @@ The garbage collector is disabled while a side runs.
 from __future__ import annotations
 
 import gc
+import math
 import os
 import platform
 import subprocess
@@ -22,11 +23,14 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
-from statistics import median, quantiles
+from statistics import fmean, quantiles
 from time import perf_counter_ns
 from typing import Any, Self
 
+from benchmarks.claims import Outcome, check_claim, claim_limit
+
 __all__ = [
+    "COLUMNS",
     "REPOSITORY",
     "Baseline",
     "Case",
@@ -43,6 +47,7 @@ __all__ = [
 ]
 
 REPOSITORY = Path(__file__).parents[1]
+COLUMNS = ("case", "heliograph", "baseline", "its result", "ratio", "IQR", "claim", "goal")
 
 Side = Callable[[int], object]
 """A function that runs the measured operation the given number of times."""
@@ -50,7 +55,7 @@ Side = Callable[[int], object]
 
 @dataclass(frozen=True)
 class Baseline:
-    """The code that a case is compared with, and the maximum acceptable ratio to its time."""
+    """The code that a case is compared with, and the goal for the ratio to its time."""
 
     name: str
     side: Side
@@ -95,8 +100,8 @@ class Row:
         ours: heliograph's result, in nanoseconds unless `unit` is set, or `None` if a tool that
             the measurement needs is missing.
         theirs: The baseline's result, or `None` if it is not installed or there is no baseline.
-        threshold: The maximum ratio, or the maximum of `ours` if there is no baseline. It is
-            `None` for a row that is only informative, such as a time without a baseline.
+        threshold: The goal, which is the maximum ratio, or the maximum of `ours` if there is no
+            baseline. It is `None` for an informative row, such as a time without a baseline.
         unit: The unit of results that are not times. It is empty for counts.
         middle: The first and third quartile of the rounds' ratios.
     """
@@ -112,7 +117,7 @@ class Row:
 
     @property
     def met(self) -> bool:
-        """Whether the threshold is met. A row that was not measured doesn't count as a miss."""
+        """Whether the goal is met. A row that was not measured doesn't count as a miss."""
         value = self.ours if self.ratio is None else self.ratio
         if not self.is_measured or value is None or self.threshold is None:
             return True
@@ -123,8 +128,18 @@ class Row:
         """Whether the baseline, if there is one, was measured."""
         return self.baseline is None or self.theirs is not None
 
+    @property
+    def claim(self) -> float | None:
+        """The maximum ratio that is claimed, if this is a time and the baseline is a peer."""
+        return claim_limit(self.baseline, self.threshold) if self.unit is None else None
+
+    @property
+    def claim_outcome(self) -> Outcome | None:
+        """The result of checking the claim, if there is one."""
+        return None if self.claim is None else check_claim(self.claim, self.middle)
+
     def to_json(self) -> dict[str, object]:
-        """Return the fields, and whether the threshold is met."""
+        """Return the fields, and whether the goal is met."""
         return {**asdict(self), "met": self.met}
 
     @classmethod
@@ -171,12 +186,22 @@ def compared(
     theirs: Sequence[float],
     threshold: float | None,
 ) -> Row:
-    """Build a row from both sides' results in each round."""
-    ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
+    """Build a row from both sides' results in each round.
+
+    Each side's result is its mean over the rounds whose ratio is in the interquartile range. Using
+    the same rounds for both keeps them paired, so their quotient is in that range too. Separate
+    medians could come from rounds in which the machine ran at different speeds.
+    """
+    rounds = sorted((a / b, a, b) for a, b in zip(ours, theirs, strict=True))
+    ratios = [ratio for ratio, _, _ in rounds]
     middle = quantiles(ratios, n=4, method="inclusive")[::2] if len(ratios) > 1 else None
-    return Row(
-        case, median(ours), baseline, median(theirs), median(ratios), threshold, middle=middle
-    )
+    if len(rounds) > 2:
+        quarter = math.ceil((len(rounds) - 1) / 4)
+        rounds = rounds[quarter:-quarter]
+    our_mean = fmean(result for _, result, _ in rounds)
+    their_mean = fmean(result for _, _, result in rounds)
+    ratio = our_mean / their_mean
+    return Row(case, our_mean, baseline, their_mean, ratio, threshold, middle=middle)
 
 
 def machine(*distributions: str) -> dict[str, str]:
@@ -225,33 +250,40 @@ def _commit() -> str:
 
 def table(title: str, rows: Iterable[Row], facts: Mapping[str, str]) -> str:
     """Format the rows as a plain-text table."""
-    head = ("case", "ours", "baseline", "theirs", "ratio", "threshold", "result")
-    lines = [head, *(amounts(row) for row in rows)]
-    widths = [max(len(line[column]) for line in lines) for column in range(len(head))]
+    lines = [COLUMNS, *(tuple(amounts(row).values()) for row in rows)]
+    widths = [max(len(line[column]) for line in lines) for column in range(len(COLUMNS))]
     text = [title, ", ".join(f"{name} {value}" for name, value in facts.items()), ""]
     for line in lines:
         cells = [
             # Align names left and numbers right.
-            cell.ljust(width) if column in {0, 2, 6} else cell.rjust(width)
+            cell.ljust(width) if column in {0, 2, 6, 7} else cell.rjust(width)
             for column, (cell, width) in enumerate(zip(line, widths, strict=True))
         ]
         text.append("  ".join(cells).rstrip())
     return "\n".join(text)
 
 
-def amounts(row: Row) -> tuple[str, ...]:
-    """Format the cells of a row, in the order of the table's columns."""
-    result = "met" if row.met else "MISSED"
+def amounts(row: Row) -> dict[str, str]:
+    """Format a row's cell for each of the `COLUMNS`."""
+    return {
+        "case": row.case,
+        "heliograph": _amount(row.ours, row.unit),
+        "baseline": row.baseline or "-",
+        "its result": _amount(row.theirs, row.unit) if row.is_measured else "not measured",
+        "ratio": _amount(row.ratio, ""),
+        "IQR": "-" if row.middle is None else " to ".join(map(rounded, row.middle)),
+        "claim": "-" if row.claim is None else f"{rounded(row.claim)}: {row.claim_outcome}",
+        "goal": _goal(row),
+    }
+
+
+def _goal(row: Row) -> str:
     if row.threshold is None:
-        result = "-"
-    ours = _amount(row.ours, row.unit)
-    if row.baseline is None:
-        return (row.case, ours, "-", "-", "-", _amount(row.threshold, row.unit), result)
-    threshold = _amount(row.threshold, "")
-    if row.theirs is None or row.ratio is None:
-        return (row.case, ours, row.baseline, "-", "-", threshold, "not measured")
-    theirs = _amount(row.theirs, row.unit)
-    return (row.case, ours, row.baseline, theirs, rounded(row.ratio), threshold, result)
+        return "-"
+    limit = _amount(row.threshold, row.unit if row.baseline is None else "")
+    if not row.is_measured:
+        return f"{limit}: {Outcome.UNCHECKED}"
+    return f"{limit}: {'met' if row.met else 'not met'}"
 
 
 def rounded(value: float) -> str:

@@ -21,7 +21,7 @@ from statistics import median
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
-from benchmarks.harness import Row
+from benchmarks.harness import Row, compared
 from heliograph.catalog import load_text
 from heliograph.catalog.outputs import standalone
 
@@ -105,10 +105,9 @@ def rows(effort: Effort) -> Iterator[Row]:
         ("OpenTelemetry SDK configured", SDK, 500, MAX_SDK_RATIO),
     ):
         rounds = _measure(setup + BY_HAND, effort.rounds, effort.times(times))
-        ours, theirs = map(median, zip(*rounds, strict=True))
-        ratio = median(generated / by_hand for generated, by_hand in rounds)
+        ours, theirs = zip(*rounds, strict=True)
         name = f"standalone module span, {case}"
-        yield Row(name, ours, "hand-written OpenTelemetry", theirs, ratio, threshold)
+        yield compared(name, ours, "hand-written OpenTelemetry", theirs, threshold)
 
 
 def _measure(setup: str, rounds: int, times: int) -> list[list[float]]:

@@ -1,93 +1,106 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Compare the instruction counts of the working tree with those of the last release.
+"""Check the working tree's instructions, memory and counts against their budgets.
 
-Both are installed and counted in one run, because counts depend on the interpreter's build and on
-the dependencies. The exit status is 1 if an operation has grown by more than 5% without an entry in
-accepted.toml, and 69 if valgrind, a C compiler or the release's commit is missing.
+The exit status is 1 if a result is above its budget, if it has none, or if a budget has no result.
+It is 69 if nothing could be checked: a tool is missing, or the budgets were recorded for another
+build of Python or another version of the SDK.
 """
 
 from __future__ import annotations
 
 import argparse
-import subprocess
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
-from benchmarks.counts.callgrind import Counts, count_instructions, missing_tools
-from benchmarks.counts.comparison import Comparison, format_table, load_accepted
-from benchmarks.counts.operations import GROUPS
+from benchmarks.counts.budgets import HEADROOM, Budgets, current_environment
+from benchmarks.counts.callgrind import missing_tools
+from benchmarks.counts.measurements import GROUPS, Result, measure
 from benchmarks.harness import REPOSITORY
-from benchmarks.wheel import built_wheel, install_in_directory
-from tests.released.releases import RELEASES, find_latest_release, install_commit
 
-ACCEPTED_FILE = Path(__file__).with_name("accepted.toml")
+BUDGETS_FILE = REPOSITORY / "benchmarks" / "budgets.toml"
 EXIT_UNAVAILABLE = 69
 
 
-def has_commit(commit: str) -> bool:
-    """Return whether Git has a commit. A shallow clone or an unpacked archive may not."""
-    command = ["git", "cat-file", "-e", f"{commit}^{{commit}}"]
-    try:
-        subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
-        return False
-    return True
+def format_table(results: Sequence[Result], budgets: Budgets) -> str:
+    """Format the results as a plain-text table."""
+    lines = [f"{'':64} {'amount':>8} {'':3} {'result':>8} {'budget':>8} {'used':>7}"]
+    for result in results:
+        line = f"{result.name:64} {result.amount:8.1f} {result.unit:3} {result.value:8.4g}"
+        if limit := budgets.groups.get(result.group, {}).get(result.name):
+            line += f" {limit:8.4g} {result.value / limit:7.1%}"
+        if result.goal is not None:
+            line += f"  goal {result.goal:g}: {'met' if result.value <= result.goal else 'not met'}"
+        lines.append(line)
+    return "\n".join(lines)
 
 
-def count_both(commit: str, groups: Sequence[str]) -> list[Counts]:
-    """Return the counts of a commit, and those of the working tree."""
-    with TemporaryDirectory() as directory, built_wheel() as wheel:
-        released = Path(directory, "released")
-        install_commit(commit, Path(directory, "source"), released)
-        return count_instructions([str(released), install_in_directory(wheel)], groups)
+def find_failures(
+    results: Sequence[Result], budgets: Budgets, only: Sequence[str] | None
+) -> Iterator[str]:
+    """Describe each exceeded, missing or unused budget, in all groups or `only` in some."""
+    unchecked = {
+        (group, name): limit
+        for group in only or budgets.groups
+        for name, limit in budgets.groups.get(group, {}).items()
+    }
+    for result in results:
+        limit = unchecked.pop((result.group, result.name), None)
+        if limit is None:
+            yield f"{result.name}: it has no budget"
+        elif result.value > limit:
+            yield f"{result.name}: {result.value:.4g} is above the budget of {limit:g}"
+    for _, name in unchecked:
+        yield f"{name}: it has a budget, but was not measured"
+
+
+def record(results: Sequence[Result], budgets: Budgets) -> None:
+    """Replace the budgets of the groups that have results."""
+    groups: dict[str, dict[str, float]] = {result.group: {} for result in results}
+    for result in results:
+        groups[result.group][result.name] = result.value * (1 + HEADROOM)
+    budgets.groups |= groups
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Print the comparison, and return the exit status."""
-    commits = {release.name: release.commit for release in RELEASES}
-    groups = [group for group in GROUPS if group != "sdk"]  # the SDK is the same on both sides
+    """Check or record the budgets, and return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m benchmarks.counts", description=__doc__)
     parser.add_argument(
-        "--release",
-        choices=commits,
-        default=find_latest_release().name,
-        help="a record in tests/released; default: %(default)s",
+        "--only", action="append", choices=GROUPS, help="measure this group (repeatable)"
     )
-    parser.add_argument(
-        "--only", action="append", choices=groups, help="count this group (repeatable)"
-    )
+    parser.add_argument("--record", action="store_true", help="set the budgets from the results")
+    parser.add_argument("--budgets", type=Path, default=BUDGETS_FILE, help="use another file")
     options = parser.parse_args(arguments)
-    try:
-        accepted = load_accepted(ACCEPTED_FILE, options.release)
-    except ValueError as error:
-        parser.error(str(error))
+    environment = current_environment()
+    budgets = Budgets(environment)
+    if options.budgets.exists() or not options.record:
+        try:
+            budgets = Budgets.load(options.budgets)
+        except (OSError, ValueError) as error:
+            parser.error(f"can't load {options.budgets}: {error}")
 
-    commit = commits[options.release]
-    if not has_commit(commit):
-        print(
-            f"couldn't check: the Git history lacks commit {commit[:8]} of release "
-            f"{options.release}; use a full clone, or run `git fetch --unshallow`"
-        )
-        return EXIT_UNAVAILABLE
     if missing := missing_tools():
         print(f"couldn't check: install {' and '.join(missing)}")
         return EXIT_UNAVAILABLE
+    replaces_all = options.record and not options.only
+    if budgets.environment != environment and not replaces_all:
+        print(f"couldn't check: the budgets are for {budgets.environment}, not for {environment}")
+        print("To check a change here, first run with `--budgets build/budgets.toml --record`.")
+        return EXIT_UNAVAILABLE
 
-    released, current = count_both(commit, options.only or groups)
-    comparisons = [
-        Comparison(operation, released[operation], current[operation], accepted.get(operation))
-        for operation in sorted(released | current, key=str.lower)
-    ]
-    print(format_table(options.release, comparisons))
-    failures = [comparison for comparison in comparisons if not comparison.passed]
+    results = measure(options.only or GROUPS)
+    print(format_table(results, budgets))
+    if options.record:
+        if replaces_all:
+            budgets = Budgets(environment)
+        record(results, budgets)
+        budgets.save(options.budgets)
+        print(f"Recorded {len(results)} budgets in {options.budgets}")
+        return 0
+    failures = list(find_failures(results, budgets, options.only))
     for failure in failures:
-        print(
-            f"FAILED {failure.operation}: {failure.percent:.1f}% above {options.release}, "
-            f"but the limit is {failure.max_percent:g}%"
-        )
+        print(f"FAILED {failure}")
     if failures:
-        print(f"Reduce the cost, or give the reason in {ACCEPTED_FILE}")
+        print(f"Reduce the cost, or edit {options.budgets} and give the reason in the commit.")
     return 1 if failures else 0
 
 

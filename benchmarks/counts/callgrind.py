@@ -57,8 +57,8 @@ def parse_dumps(dumps: Iterable[str]) -> Counts:
     return counts
 
 
-def count_instructions(installations: Sequence[str], groups: Sequence[str]) -> list[Counts]:
-    """Return the counts of each installation, which is a directory that contains heliograph."""
+def count_instructions(installation: str, groups: Sequence[str]) -> dict[str, Counts]:
+    """Return each group's counts. `installation` is a directory that contains heliograph."""
     with (
         TemporaryDirectory() as directory,
         discarding_receiver() as endpoint,
@@ -76,16 +76,10 @@ def count_instructions(installations: Sequence[str], groups: Sequence[str]) -> l
             "PATH": os.environ["PATH"],
             "PYDANTIC_DISABLE_PLUGINS": "__all__",  # or Pydantic would import logfire
             "PYTHONHASHSEED": "0",
+            "PYTHONPATH": installation,
         }
-        runs = [
-            (path, pool.submit(_count_group, group, environment | {"PYTHONPATH": path}))
-            for group in groups
-            for path in installations
-        ]
-        counts: dict[str, Counts] = {path: {} for path in installations}
-        for path, run in runs:
-            counts[path] |= run.result()
-    return list(counts.values())
+        runs = {group: pool.submit(_count_group, group, environment) for group in groups}
+        return {group: run.result() for group, run in runs.items()}
 
 
 def _count_group(group: str, environment: dict[str, str]) -> Counts:

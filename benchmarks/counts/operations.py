@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The counted operations. `callgrind.py` runs this script once for each group.
 
-The same script runs against the working tree and against a release, so it can only use what both
-provide. It doesn't import the other benchmarks, which depend on the working tree's internals.
+It runs against the installed wheel, outside the repository, so it can't import other benchmarks.
 
 Nothing is exported until it is flushed, so that a count doesn't depend on the elapsed time. An
 operation's export is counted separately, and includes its share of a flush's fixed cost.
@@ -211,6 +210,8 @@ async def without_handlers() -> None:
     await count_catalog_events("no handlers")
     await count_modbus_read("no handlers")
     await count_cluster_request("no handlers")
+    heliograph.attach("probe", "probe.tick", lambda *_: None)
+    await count("event, 1 handler", lambda: heliograph.execute("probe.tick", {"count": 1}, {}))
 
 
 async def with_configure() -> None:
@@ -288,7 +289,7 @@ GROUPS = {
 }
 
 if __name__ == "__main__":
-    # An editable installation could otherwise make both sides count the working tree.
+    # An editable installation could otherwise take the place of the wheel.
     if not Path(heliograph.__file__).is_relative_to(os.environ["PYTHONPATH"]):
         sys.exit(f"imported {heliograph.__file__}, which is not in {os.environ['PYTHONPATH']}")
     gc.disable()

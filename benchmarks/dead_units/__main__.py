@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Measure what dead units cost their neighbors, and print the results as Markdown.
 
-To update the benchmarks page, redirect the output to benchmarks/dead_units/results.md, and render
+To update the full results, redirect the output to benchmarks/dead_units/results.md, and render
 the page with `benchmarks.page`. To measure another release, put its `src` on PYTHONPATH.
 """
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Format the results as a section of the benchmarks page."""
+"""Format the results as a section of benchmarks/results.md."""
 
 from __future__ import annotations
 

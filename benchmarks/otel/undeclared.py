@@ -3,7 +3,7 @@
 
 The span has a new ID, a word, an integer and a float, and heliograph checks its strings for
 secrets. With `configure()`, it also records a duration histogram, which the SDK's side lacks. The
-thresholds of these cases apply to their instructions, in `benchmarks.counts`.
+budgets of these cases apply to their instructions, in `benchmarks.counts`.
 """
 
 from __future__ import annotations

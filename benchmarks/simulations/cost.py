@@ -11,10 +11,9 @@ from __future__ import annotations
 
 import random
 from itertools import pairwise
-from statistics import median, quantiles
 from typing import TYPE_CHECKING, Final
 
-from benchmarks.harness import Row, run
+from benchmarks.harness import Row, compared, run
 from heliograph.partisan.protocol.overlay import interface as on
 from heliograph.partisan.protocol.overlay.hyparview import HyParView
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
@@ -48,16 +47,8 @@ def rows(effort: Effort, sizes: tuple[int, ...] = (10_000, 1_000)) -> Iterator[R
                 turn = (number + offset) % len(sizes)
                 taken[turn].append(_time_per_event(clusters[turn], max(sizes) // sizes[turn]))
     for (size, ours), (other, theirs) in pairwise(zip(sizes, taken, strict=True)):
-        ratios = [a / b for a, b in zip(ours, theirs, strict=True)]
-        yield Row(
-            f"time per simulated event, {size:,} nodes",
-            median(ours),
-            f"{other:,} nodes",
-            median(theirs),
-            median(ratios),
-            THRESHOLD,
-            middle=quantiles(ratios, n=4)[::2] if len(ratios) > 1 else None,
-        )
+        case = f"time per simulated event, {size:,} nodes"
+        yield compared(case, ours, f"{other:,} nodes", theirs, THRESHOLD)
 
 
 def _build_cluster(size: int) -> Cluster:

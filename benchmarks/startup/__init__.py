@@ -9,8 +9,10 @@ There are two baselines, which both use the OpenTelemetry SDK's OTLP/HTTP export
 traces, metrics and logs, as `otel.configure` does. The other only sets up traces. The startup of a
 web application is measured in `benchmarks.service`.
 
-Only the instruction counts have thresholds. They hardly vary, so each script is counted once. They
-need `valgrind` on PATH, and the row for the second Python version also needs `python3.14`.
+The script runs without a catalog, with a generated module and with a YAML file. Each variant is
+measured on this interpreter, and on `python3.15` from PATH, or on `python3.14` if the packages
+can't be installed for that. Instructions need `valgrind`. They hardly vary, so each script is
+counted once. `benchmarks.counts` checks the same scripts against their budgets.
 
 The auto-instrumentation row times `otel.configure(auto_instrument=True)` from process start, with
 and without five instrumentation packages whose libraries the script doesn't use. It runs the wheel
@@ -27,6 +29,8 @@ import shutil
 import subprocess
 import sys
 import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
 from importlib.metadata import entry_points
 from pathlib import Path
 from statistics import median
@@ -35,6 +39,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from benchmarks.harness import Row, compared
 from benchmarks.wheel import built_wheel, install_in_directory, install_in_environment
 from heliograph.apps.collect import Receiver
+from heliograph.catalog import load_text
+from heliograph.catalog.outputs.python import render
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -45,8 +51,11 @@ if TYPE_CHECKING:
 TITLE = "Startup"
 DISTRIBUTIONS = ("opentelemetry-sdk",)
 
-_MAX_ROUNDS = 15
-_SECOND_VERSION = "3.14"
+GOALS = {"no catalog": 1.25, "generated module": 1.3, "YAML file": 1.4}
+"""The maximum ratio to the SDK's instructions, for each variant of the script."""
+
+_MAX_ROUNDS = 13
+_NEWEST_VERSIONS = ("3.15", "3.14")
 _THREE_SIGNALS = "OpenTelemetry SDK, three signals"
 _TRACES_ONLY = "OpenTelemetry SDK, traces only"
 _UNUSED_INSTRUMENTATIONS = ("django", "flask", "grpc", "requests", "sqlite3")
@@ -69,6 +78,14 @@ otel.configure(
 )
 ready = time.process_time_ns()
 with heliograph.span("probe.order", dict(items=1)):
+    pass
+"""
+_WITH_MODULE = """
+from heliograph import otel
+from probe_events import ORDER
+otel.configure(sys.argv[1], service_name="probe", auto_instrument=False, exit_timeout=60)
+ready = time.process_time_ns()
+with ORDER(items=1):
     pass
 """
 _SDK_TRACES = """
@@ -110,7 +127,8 @@ import atexit, sys, time
 @atexit.register
 def report():
     with open("/proc/self/status") as status:
-        print(ready, status.read().partition("VmHWM:")[2].split()[0])
+        words = status.read().split()
+    print(ready, words[words.index("VmHWM:") + 1], words[words.index("RssAnon:") + 1])
 """
 
 
@@ -128,28 +146,35 @@ class Cost(NamedTuple):
     ready_ns: float
     total_ns: float
     memory_mib: float
+    anonymous_mib: float
 
 
 class Runner:
     """Runs scripts outside the repository, whose pyproject.toml would add catalogs."""
 
     def __init__(self, endpoint: str, directory: Path) -> None:
-        self.runs = 0
+        self.completed: list[Script] = []
         self.directory = directory
         self._endpoint = endpoint
-        self._sdk_instructions: dict[str, float] = {}
+        (directory / "probe.yaml").write_text(_CATALOG, "utf-8")
+        (directory / "probe_events.py").write_text(render(load_text(_CATALOG)), "utf-8")
+
+    def variants(self, python: str) -> dict[str, Script]:
+        """Return the script for each key of `GOALS`, and their baseline as "SDK"."""
+        catalog = str(self.directory / "probe.yaml")
+        return {
+            "no catalog": Script(python, _OURS),
+            "generated module": Script(python, _WITH_MODULE),
+            "YAML file": Script(python, _OURS, {"HELIOGRAPH_CATALOGS": catalog}),
+            "SDK": Script(python, _SDK),
+        }
 
     def run(self, script: Script, launcher: Sequence[str] = ()) -> Cost:
-        """Run a script once, and return its cost."""
+        """Run a script once, and return its cost. Concurrent runs distort `total_ns`."""
         import resource  # not available on Windows
 
-        environment = {
-            key: value
-            for key, value in os.environ.items()
-            if not key.startswith(("OTEL_", "HELIOGRAPH_", "PYTHON"))
-            and not key.lower().endswith("_proxy")
-        }
-        environment |= {"PYTHONHASHSEED": "0", **script.variables}
+        # Nothing else is inherited, because both sides' cost grows with the environment's size.
+        environment = {"PATH": os.environ["PATH"], "PYTHONHASHSEED": "0", **script.variables}
         command = [*launcher, script.python, "-c", _REPORT + script.code, self._endpoint]
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
         done = subprocess.run(
@@ -163,25 +188,32 @@ class Runner:
         after = resource.getrusage(resource.RUSAGE_CHILDREN)
         if done.returncode != 0:
             raise RuntimeError(f"a script exited with status {done.returncode}\n{done.stderr}")
-        self.runs += 1
+        self.completed.append(script)
         seconds = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
-        ready_ns, memory_kib = map(int, done.stdout.split())
-        return Cost(ready_ns, seconds * 1e9, memory_kib / 1024)
+        ready_ns, memory_kib, anonymous_kib = map(int, done.stdout.split())
+        return Cost(ready_ns, seconds * 1e9, memory_kib / 1024, anonymous_kib / 1024)
 
     def count_instructions(self, script: Script) -> float:
         """Return the millions of instructions that a script executes."""
         self.run(script)  # writes any missing bytecode
-        options = ("--cache-sim=no", "--cachegrind-out-file=counts")
-        self.run(script, ("valgrind", "--tool=cachegrind", *options))
-        counts = (self.directory / "counts").read_text("utf-8")
+        with tempfile.TemporaryDirectory() as directory:
+            output = Path(directory, "counts")
+            options = ("--cache-sim=no", f"--cachegrind-out-file={output}")
+            self.run(script, ("valgrind", "--tool=cachegrind", *options))
+            counts = output.read_text("utf-8")
         [total] = re.findall(r"^summary: (\d+)", counts, re.MULTILINE)
         return int(total) / 1e6
 
-    def count_sdk_instructions(self, python: str) -> float:
-        """Return the baseline's millions of instructions, which several rows share."""
-        if python not in self._sdk_instructions:
-            self._sdk_instructions[python] = self.count_instructions(Script(python, _SDK))
-        return self._sdk_instructions[python]
+
+@contextmanager
+def script_runner() -> Iterator[Runner]:
+    """Yield a runner with a receiver, and finally check that every script exported its span."""
+    batches: list[Batch] = []
+    with Receiver(batches.append) as receiver, tempfile.TemporaryDirectory() as directory:
+        runner = Runner(f"http://{receiver.http}", Path(directory))
+        yield runner
+    if sum(len(batch.spans) for batch in batches) != len(runner.completed):
+        raise RuntimeError("not every script exported exactly one span")
 
 
 def _auto_instrumented_with(packages: tuple[str, ...], installation: str) -> Script:
@@ -202,77 +234,94 @@ def _auto_instrumented_with(packages: tuple[str, ...], installation: str) -> Scr
     return Script(sys.executable, _HELIOGRAPH.format(auto_instrument=True), variables)
 
 
-def _instruction_row(runner: Runner, variant: str, script: Script, threshold: float) -> Row:
-    """Compare a script with the SDK's on the same interpreter, unless a tool is missing."""
-    case = f"instructions of a script that exports one span, configure(), {variant}"
-    for tool in ("valgrind", script.python):
-        if shutil.which(tool) is None:
-            return Row(
-                case, None, f"{_THREE_SIGNALS} (needs {tool} on PATH)", None, None, threshold
-            )
-    ours = runner.count_instructions(script)
-    theirs = runner.count_sdk_instructions(script.python)
-    return Row(case, ours, _THREE_SIGNALS, theirs, ours / theirs, threshold, "million")
+def instruction_rows(runner: Runner, python: str, suffix: str = "") -> Iterator[Row]:
+    """Compare each variant's instructions with the SDK's, unless valgrind is missing."""
+    case = "instructions of a script that exports one span"
+    if shutil.which("valgrind") is None:
+        baseline = f"{_THREE_SIGNALS} (needs valgrind on PATH)"
+        for variant, goal in GOALS.items():
+            yield Row(f"{case}, {variant}{suffix}", None, baseline, None, None, goal)
+        return
+    scripts = runner.variants(python)
+    with ThreadPoolExecutor(os.cpu_count()) as pool:
+        counts = {name: pool.submit(runner.count_instructions, scripts[name]) for name in scripts}
+    theirs = counts["SDK"].result()
+    for variant, goal in GOALS.items():
+        ours = counts[variant].result()
+        name = f"{case}, {variant}{suffix}"
+        yield Row(name, ours, _THREE_SIGNALS, theirs, ours / theirs, goal, "million")
 
 
-def instruction_rows(runner: Runner, python: str, wheel: Path) -> Iterator[Row]:
-    """Yield the rows that have thresholds."""
-    version = f"Python {sys.version_info.major}.{sys.version_info.minor}"
-    yield _instruction_row(runner, version, Script(python, _OURS), 1.35)
-
-    second_python = f"python{_SECOND_VERSION}"
-    if path := shutil.which(second_python):
-        second_python = install_in_environment(wheel, path)
-    variant = f"the same wheel on Python {_SECOND_VERSION}"
-    yield _instruction_row(runner, variant, Script(second_python, _OURS), 1.4)
-
-    catalog = runner.directory / "probe.yaml"
-    catalog.write_text(_CATALOG, "utf-8")
-    script = Script(python, _OURS, {"HELIOGRAPH_CATALOGS": str(catalog)})
-    yield _instruction_row(runner, f"{version}, with its own catalog", script, 1.6)
+def _run_rounds(
+    runner: Runner, scripts: Mapping[str, Script], effort: Effort
+) -> dict[str, list[Cost]]:
+    for script in scripts.values():
+        runner.run(script)  # writes any missing bytecode
+    names = list(scripts)
+    costs: dict[str, list[Cost]] = {name: [] for name in names}
+    for number in range(min(effort.rounds, _MAX_ROUNDS)):
+        for offset in range(len(names)):
+            name = names[(number + offset) % len(names)]
+            costs[name].append(runner.run(scripts[name]))
+    return costs
 
 
-def _timed_rows(runner: Runner, python: str, wheel: Path, effort: Effort) -> Iterator[Row]:
+def _total_time_rows(costs: Mapping[str, list[Cost]], suffix: str = "") -> Iterator[Row]:
+    total = {name: [cost.total_ns for cost in rounds] for name, rounds in costs.items()}
+    for variant in GOALS:
+        case = f"CPU time of a script that exports one span, {variant}{suffix}"
+        yield compared(case, total[variant], _THREE_SIGNALS, total["SDK"], None)
+        if variant == "no catalog" and "SDK traces" in total:
+            yield compared(case, total[variant], _TRACES_ONLY, total["SDK traces"], None)
+
+
+def _this_python_rows(runner: Runner, wheel: Path, effort: Effort) -> Iterator[Row]:
+    python = install_in_environment(wheel, sys.executable)
+    yield from instruction_rows(runner, python)
+
     installation = install_in_directory(wheel)
-    scripts = [
-        Script(python, _OURS),
-        Script(python, _SDK),
-        Script(python, _SDK_TRACES + _SDK_SPAN),
-        _auto_instrumented_with(_UNUSED_INSTRUMENTATIONS, installation),
-        _auto_instrumented_with((), installation),
-    ]
-    costs: list[list[Cost]] = [[] for _ in scripts]
-    rounds = min(effort.rounds, _MAX_ROUNDS) + 1  # the first one only writes bytecode
-    for number in range(rounds):
-        for offset in range(len(scripts)):
-            turn = (number + offset) % len(scripts)
-            costs[turn].append(runner.run(scripts[turn]))
-    ready = [[cost.ready_ns for cost in each[1:]] for each in costs]
-    total = [[cost.total_ns for cost in each[1:]] for each in costs]
-    case = "CPU time of a script that exports one span, configure()"
-    yield compared(case, total[0], _THREE_SIGNALS, total[1], None)
-    yield compared(case, total[0], _TRACES_ONLY, total[2], None)
+    scripts = runner.variants(python) | {
+        "SDK traces": Script(python, _SDK_TRACES + _SDK_SPAN),
+        "packages": _auto_instrumented_with(_UNUSED_INSTRUMENTATIONS, installation),
+        "no packages": _auto_instrumented_with((), installation),
+    }
+    costs = _run_rounds(runner, scripts, effort)
+    yield from _total_time_rows(costs)
+    ready = {name: [cost.ready_ns for cost in rounds] for name, rounds in costs.items()}
     case = "CPU time until configure() returns"
-    yield compared(case, ready[0], _THREE_SIGNALS, ready[1], None)
-    yield compared(case, ready[0], _TRACES_ONLY, ready[2], None)
+    yield compared(case, ready["no catalog"], _THREE_SIGNALS, ready["SDK"], None)
+    yield compared(case, ready["no catalog"], _TRACES_ONLY, ready["SDK traces"], None)
     case = "CPU time until configure() returns, auto-instrumenting 5 unused libraries"
-    yield compared(case, ready[3], "no instrumentation packages", ready[4], None)
-    memory_mib = round(median(cost.memory_mib for cost in costs[0][1:]), 1)
-    case = "peak resident memory of a script that exports one span, configure()"
+    baseline = "no instrumentation packages"
+    yield compared(case, ready["packages"], baseline, ready["no packages"], None)
+    memory_mib = round(median(cost.memory_mib for cost in costs["no catalog"]), 1)
+    case = "peak resident memory of a script that exports one span, no catalog"
     yield Row(case, memory_mib, None, None, None, None, "MiB")
+
+
+def _install_for_newest_python(wheel: Path) -> tuple[str, str] | None:
+    """Return the version and the interpreter of the newest environment that can be installed."""
+    for version in _NEWEST_VERSIONS:
+        if path := shutil.which(f"python{version}"):
+            with suppress(subprocess.CalledProcessError):  # pip has printed the reason
+                return version, install_in_environment(wheel, path)
+    return None
+
+
+def _newest_python_rows(runner: Runner, wheel: Path, effort: Effort) -> Iterator[Row]:
+    newest = _install_for_newest_python(wheel)
+    if newest is None:
+        baseline = f"{_THREE_SIGNALS} (needs Python {' or '.join(_NEWEST_VERSIONS)} on PATH)"
+        yield Row("the same scripts on the newest Python", None, baseline, None, None, None)
+        return
+    version, python = newest
+    suffix = f", Python {version}"
+    yield from instruction_rows(runner, python, suffix)
+    yield from _total_time_rows(_run_rounds(runner, runner.variants(python), effort), suffix)
 
 
 def rows(effort: Effort) -> Iterator[Row]:
     """Build and install the wheel, and measure the scripts."""
-    batches: list[Batch] = []
-    with (
-        built_wheel() as wheel,
-        Receiver(batches.append) as receiver,
-        tempfile.TemporaryDirectory() as directory,
-    ):
-        python = install_in_environment(wheel, sys.executable)
-        runner = Runner(f"http://{receiver.http}", Path(directory))
-        yield from instruction_rows(runner, python, wheel)
-        yield from _timed_rows(runner, python, wheel, effort)
-    if sum(len(batch.spans) for batch in batches) != runner.runs:
-        raise RuntimeError("not every script exported exactly one span")
+    with built_wheel() as wheel, script_runner() as runner:
+        yield from _this_python_rows(runner, wheel, effort)
+        yield from _newest_python_rows(runner, wheel, effort)

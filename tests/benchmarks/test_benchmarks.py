@@ -6,8 +6,10 @@ from __future__ import annotations
 import gc
 import importlib
 import json
+import random
 import sys
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -75,16 +77,8 @@ def test_results_are_printed_as_a_table() -> None:
     lines = done.stdout.splitlines()
     assert lines[0] == "Core"
     assert "CPython" in lines[1]
-    assert lines[3].split() == [
-        "case",
-        "ours",
-        "baseline",
-        "theirs",
-        "ratio",
-        "threshold",
-        "result",
-    ]
-    assert all(line.endswith(("met", "MISSED", "-")) for line in lines[4:] if line)
+    assert lines[3].split() == " ".join(harness.COLUMNS).split()
+    assert all(line.endswith(("met", "-")) for line in lines[4:] if line)
 
 
 @pytest.mark.parametrize(
@@ -106,17 +100,25 @@ def test_invalid_arguments_are_rejected(arguments: list[str]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("ours", "arguments", "status"),
-    [(9, ["--check"], 0), (11, ["--check"], 1), (11, [], 0), (11, ["--check", "--json"], 1)],
+    ("baseline", "rounds", "arguments", "status"),
+    [
+        pytest.param("pyzmq", [7, 8, 9, 10, 50], ["--check"], 0, id="claim met, goal not"),
+        pytest.param("pyzmq", [1, 11, 12, 13, 14], ["--check"], 1, id="IQR above the limit"),
+        pytest.param("pyzmq", [1, 11, 12, 13, 14], [], 0, id="no check"),
+        pytest.param("pyzmq", [9, 10, 12, 13, 14], ["--check"], 69, id="IQR contains the limit"),
+        pytest.param("pyzmq", [1], ["--check"], 69, id="no IQR"),
+        pytest.param("raw pymodbus", [20, 20, 20], ["--check"], 0, id="only a goal"),
+    ],
 )
-def test_missed_threshold_fails_the_run_only_on_request(
+def test_check_fails_only_for_a_missed_claim(
     monkeypatch: pytest.MonkeyPatch,
-    ours: float,
+    baseline: str,
+    rounds: list[float],
     arguments: list[str],
     status: int,
 ) -> None:
     main = importlib.import_module("benchmarks.__main__")
-    row = harness.Row("case", ours, None, None, None, 10)
+    row = harness.compared("case", rounds, baseline, [10] * len(rounds), 0.5)
     part = {"title": "A part", "facts": {}, "rows": [row.to_json()]}
     monkeypatch.setattr(main, "parts", lambda: ["part"])
     monkeypatch.setattr(main, "measure_part", lambda *_: part)
@@ -124,27 +126,38 @@ def test_missed_threshold_fails_the_run_only_on_request(
     assert main.main(arguments) == status
 
 
-def test_missing_tool_is_reported_and_fails_the_check(
+def test_missing_tool_is_reported_as_unchecked(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
 ) -> None:
     main = importlib.import_module("benchmarks.__main__")
     monkeypatch.setenv("PATH", str(tmp_path))
     runner = startup.Runner("http://127.0.0.1:1", tmp_path)
-    rows = startup.instruction_rows(runner, sys.executable, tmp_path / "unused.whl")
+    rows = startup.instruction_rows(runner, sys.executable)
     part = {"title": "Startup", "facts": {}, "rows": [row.to_json() for row in rows]}
     monkeypatch.setattr(main, "measure_part", lambda *_: part)
 
-    assert main.main(["--only", "startup", "--check"]) == 1
+    assert main.main(["--only", "startup", "--check"]) == 69
 
     printed = capsys.readouterr()
     assert printed.out.count("not measured") == 3
     assert "needs valgrind" in printed.err
-    assert [row["threshold"] for row in part["rows"]] == [1.35, 1.4, 1.6]
+    assert [row["threshold"] for row in part["rows"]] == [1.25, 1.3, 1.4]
 
 
 class TestHarness:
-    def test_ratio_is_the_median_of_the_rounds(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        taken = {"ours": [10, 20, 1_000, 20, 20], "theirs": [10, 10, 10, 40, 10]}
+    @pytest.mark.parametrize("rounds", range(3, 32))
+    def test_ratio_is_the_quotient_of_the_results_and_within_the_iqr(self, rounds: int) -> None:
+        rng = random.Random(rounds)
+        ours = [rng.lognormvariate(0, 1) for _ in range(rounds)]
+        theirs = [rng.lognormvariate(0, 1) for _ in range(rounds)]
+
+        row: Any = harness.compared("case", ours, "baseline", theirs, None)
+
+        assert row.ratio == row.ours / row.theirs
+        assert row.middle[0] <= row.ratio <= row.middle[1]
+
+    def test_outlying_rounds_are_ignored(self, monkeypatch: pytest.MonkeyPatch) -> None:
+        taken = {"ours": [10, 20, 1_000, 20, 30], "theirs": [10, 10, 10, 40, 10]}
 
         def ours(times: int) -> None:
             pass
@@ -158,7 +171,7 @@ class TestHarness:
         (row,) = harness.measure(case, harness.Effort(rounds=5))
 
         assert row == harness.Row("case", 2.0, "baseline", 1.0, 2.0, 1.5)
-        assert row.middle == [1.0, 2.0]
+        assert row.middle == [1.0, 3.0]
         assert not row.met
 
     def test_implementations_alternate_with_equal_repetitions(self) -> None:
@@ -206,9 +219,8 @@ class TestHarness:
         assert harness.table("Title", [row], {"python": "3"}).splitlines()[-1].split() == [
             "memory",
             *("2", "MiB"),
-            *("-", "-", "-"),
-            *("1", "MiB"),
-            "MISSED",
+            *("-", "-", "-", "-", "-"),
+            *("1", "MiB:", "not", "met"),
         ]
 
     @pytest.mark.parametrize(

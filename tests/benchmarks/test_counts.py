@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`benchmarks.counts` fails on an unexplained increase, and never passes without counting."""
+"""`benchmarks.counts` fails on an exceeded budget, and never passes without counting."""
 
 from __future__ import annotations
 
@@ -9,104 +9,97 @@ from pathlib import Path
 import pytest
 
 import heliograph
-from benchmarks import counts
 from benchmarks.counts import __main__ as command
+from benchmarks.counts.budgets import Budgets
 from benchmarks.counts.callgrind import count_instructions, parse_dumps
-from benchmarks.counts.comparison import load_accepted
-from benchmarks.harness import Effort
-from tests.released.releases import RECORDS_DIR, Release, find_latest_release
+from benchmarks.counts.measurements import GROUPS, Result
+from tests.support.processes import REPOSITORY
 
-ACCEPTED = """
-[[increase]]
-release = "0.3.0"
-operation = "read"
-max_percent = 12
-reason = "One more histogram."
-"""
+MEMORY = Result("memory", "gateway", 60, "MiB", 30)
+
+
+def request(instructions: float, baseline: float = 100) -> Result:
+    return Result("web", "request", instructions, "k", baseline, goal=1)
 
 
 @pytest.fixture
-def compare(monkeypatch, tmp_path):
-    """Run the command with the given counts, against a release in which each count is 1,000."""
-    monkeypatch.setattr(command, "ACCEPTED_FILE", tmp_path / "accepted.toml")
-    monkeypatch.setattr(command, "has_commit", lambda commit: True)
+def run_with(monkeypatch, tmp_path):
+    """Run the command with the given results, after recording `request(1000)` and `MEMORY`."""
+    monkeypatch.setattr(command, "BUDGETS_FILE", tmp_path / "budgets.toml")
     monkeypatch.setattr(command, "missing_tools", list)
 
-    def run(current, release="0.3.0", accepted=ACCEPTED):
-        command.ACCEPTED_FILE.write_text(accepted, "utf-8")
-        released = dict.fromkeys(current, 1000)
-        monkeypatch.setattr(command, "count_both", lambda commit, groups: [released, current])
-        return command.main(["--release", release])
+    def run(results, *arguments):
+        monkeypatch.setattr(command, "measure", lambda groups: results)
+        return command.main(list(arguments))
 
+    assert run([request(1000), MEMORY], "--record") == 0
     return run
 
 
-@pytest.mark.parametrize(("instructions", "status"), [(500, 0), (1050, 0), (1051, 1)])
-def test_increase_fails_above_five_percent(compare, capsys, instructions, status):
-    assert compare({"span": instructions, "read": 1000}) == status
-    assert capsys.readouterr().out.count("FAILED span") == status
+@pytest.mark.parametrize(("instructions", "status"), [(500, 0), (1030, 0), (1031, 1)])
+def test_increase_fails_above_three_percent(run_with, capsys, instructions, status):
+    assert run_with([request(instructions), MEMORY]) == status
+    assert capsys.readouterr().out.count("FAILED request") == status
 
 
-@pytest.mark.parametrize(("instructions", "status"), [(1120, 0), (1121, 1)])
-def test_accepted_increase_only_passes_up_to_its_size(compare, capsys, instructions, status):
-    assert compare({"read": instructions}) == status
-    assert "One more histogram." in capsys.readouterr().out
+def test_small_increases_add_up_to_a_failure(run_with):
+    assert [run_with([request(count), MEMORY]) for count in (1020, 1040)] == [0, 1]
 
 
-def test_accepted_increase_does_not_apply_to_another_release(compare):
-    assert compare({"read": 1100}, release="0.4.0") == 1
+def test_budget_is_relative_to_the_baseline(run_with):
+    assert run_with([request(2000, baseline=200), MEMORY]) == 0
 
 
-@pytest.mark.parametrize(
-    ("valid", "invalid"),
-    [
-        ('release = "0.3.0"', ""),
-        ("max_percent = 12", ""),
-        ("12", "inf"),
-        ("12", "0.12"),
-        ("12", '"12%"'),
-        ("One more histogram.", " "),
-    ],
-)
-def test_invalid_entry_is_a_usage_error(compare, capsys, valid, invalid):
+def test_result_without_a_budget_fails(run_with):
+    assert run_with([request(1000), MEMORY, Result("web", "new", 1, "k")]) == 1
+
+
+def test_budget_without_a_result_fails_if_its_group_is_selected(run_with):
+    assert run_with([MEMORY]) == 1
+    assert run_with([MEMORY], "--only", "memory") == 0
+
+
+def test_recording_one_group_keeps_the_others(run_with):
+    run_with([request(2000)], "--record", "--only", "web")
+
+    budgets = Budgets.load(command.BUDGETS_FILE)
+    assert budgets.groups == {"memory": {"gateway": 2.06}, "web": {"request": 20.6}}
+
+
+def test_another_python_is_unchecked_until_all_budgets_are_recorded(run_with, monkeypatch, capsys):
+    monkeypatch.setattr("platform.python_version", lambda: "3.99.0")
+
+    assert run_with([request(1000), MEMORY]) == 69
+    assert "couldn't check:" in capsys.readouterr().out
+    assert run_with([MEMORY], "--record", "--only", "memory") == 69
+    assert run_with([MEMORY], "--record") == 0
+    assert run_with([MEMORY]) == 0
+
+
+@pytest.mark.parametrize("limit", ["inf", "nan", "0", '"3%"', ""])
+def test_invalid_budget_is_a_usage_error(run_with, capsys, limit):
+    path = command.BUDGETS_FILE
+    path.write_text(path.read_text("utf-8").replace("= 2.06", f"= {limit}"), "utf-8")
+
     with pytest.raises(SystemExit, match="2"):
-        compare({"read": 1000}, accepted=ACCEPTED.replace(valid, invalid))
+        run_with([MEMORY])
 
-    assert "accepted.toml" in capsys.readouterr().err
-
-
-def test_committed_entries_do_not_apply_to_a_future_release():
-    assert load_accepted(command.ACCEPTED_FILE, "99.0.0") == {}
+    assert "budgets.toml" in capsys.readouterr().err
 
 
-@pytest.mark.parametrize(
-    ("arguments", "release"),
-    [([], find_latest_release()), (["--release", "0.3.0"], Release(RECORDS_DIR / "0.3.0"))],
-)
-def test_missing_commit_is_reported_as_unchecked(monkeypatch, tmp_path, capsys, arguments, release):
-    monkeypatch.setenv("GIT_DIR", str(tmp_path))
+def test_committed_budgets_cover_every_group_with_the_pinned_sdk():
+    budgets = Budgets.load(command.BUDGETS_FILE)
+    pins = (REPOSITORY / "constraints.txt").read_text("utf-8").split()
 
-    assert command.main(arguments) == 69
-
-    output = capsys.readouterr().out
-    assert output.startswith("couldn't check:")
-    assert release.commit[:8] in output
+    assert budgets.groups.keys() == set(GROUPS)
+    assert budgets.environment.split()[-1] in pins, "run `make counts ARGS=--record`"
 
 
 def test_missing_valgrind_is_reported_as_unchecked(monkeypatch, tmp_path, capsys):
-    monkeypatch.setattr(command, "has_commit", lambda commit: True)
     monkeypatch.setenv("PATH", str(tmp_path))
 
     assert command.main([]) == 69
     assert "valgrind" in capsys.readouterr().out
-
-
-def test_ratios_to_the_sdk_are_not_measured_without_valgrind(monkeypatch, tmp_path):
-    monkeypatch.setenv("PATH", str(tmp_path))
-
-    rows = counts.rows(Effort())
-
-    assert [(row.is_measured, row.threshold) for row in rows] == [(False, 0.75), (False, 1.4)]
 
 
 def test_count_is_the_lowest_round_per_call():
@@ -129,7 +122,8 @@ class TestWithValgrind:
         with (copy / "__init__.py").open("a", encoding="utf-8") as source:
             source.write('\nattach("extra", "probe.pay.stop", lambda *_: sum(range(1000)))\n')
 
-        before, after = count_instructions([str(package.parent), str(tmp_path)], ["no-handlers"])
+        [before] = count_instructions(str(package.parent), ["no-handlers"]).values()
+        [after] = count_instructions(str(tmp_path), ["no-handlers"]).values()
 
         changed = "span with an ID, no handlers"
         assert after.pop(changed) > 2 * before.pop(changed)
@@ -137,4 +131,4 @@ class TestWithValgrind:
 
     def test_directory_without_heliograph_is_an_error(self, tmp_path):
         with pytest.raises(RuntimeError, match="is not in"):
-            count_instructions([str(tmp_path)], ["no-handlers"])
+            count_instructions(str(tmp_path), ["no-handlers"])

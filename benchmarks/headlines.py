@@ -1,0 +1,87 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The rows that the manual's benchmarks page and the README show."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+
+class Headline(NamedTuple):
+    """A label for the row with this case and baseline."""
+
+    label: str
+    case: str
+    baseline: str | None
+    in_readme: bool = False
+
+
+_GATEWAY = "polling 100 devices x 40 registers at 1 Hz"
+_MANUAL_SDK = "OpenTelemetry SDK, manual setup"
+_REQUEST = "CPU time that configure() adds to a FastAPI request"
+_SCRIPT = "CPU time of a script that exports one span"
+_SPAN = "CPU time of a span with an ID and no catalog"
+_THREE_SIGNALS = "OpenTelemetry SDK, three signals"
+
+HEADLINES = (
+    Headline(
+        "Emit an event to one handler",
+        "execute(), 1 handler",
+        "blinker, 1 receiver",
+        in_readme=True,
+    ),
+    Headline(
+        "Record a span with `otel.configure()`",
+        f"{_SPAN}, configure()",
+        "hand-written SDK span",
+        in_readme=True,
+    ),
+    Headline(
+        "Record a span with `otel.instrument()`",
+        f"{_SPAN}, instrument()",
+        "hand-written SDK span",
+        in_readme=True,
+    ),
+    Headline(
+        "Record an event as a log record",
+        "event exported as a log record, configure()",
+        "SDK Logger.emit()",
+    ),
+    Headline("CPU time added to a FastAPI request", _REQUEST, _MANUAL_SDK, in_readme=True),
+    Headline("CPU time added to a FastAPI request", _REQUEST, "logfire"),
+    Headline(
+        "The same, with the live page",
+        "CPU time that configure() and the live page add to a request",
+        _MANUAL_SDK,
+    ),
+    Headline(
+        "CPU time to start and export one span",
+        f"{_SCRIPT}, no catalog",
+        _THREE_SIGNALS,
+        in_readme=True,
+    ),
+    Headline("The same, with a YAML catalog", f"{_SCRIPT}, YAML file", _THREE_SIGNALS),
+    Headline(
+        "Scrape 8 workers with 2,000 series each",
+        "scrape 8 busy workers with 2,000 series each",
+        "prometheus_client, multiprocess mode",
+    ),
+    Headline("Modbus TCP read, without telemetry", "read 1 mapping", "raw pymodbus"),
+    Headline(
+        "Modbus TCP read, with spans and metrics",
+        "read 1 mapping with configure()",
+        "raw pymodbus with hand-written OpenTelemetry",
+        in_readme=True,
+    ),
+    Headline("Latency of a request between nodes", "request-reply latency (p50), 64 B", "pyzmq"),
+    Headline(
+        "Time per request, with 64 in flight",
+        "time per request with 64 concurrent requests, 64 B",
+        "NATS",
+    ),
+    Headline(
+        "Gateway's share of one core, polling 100 devices per second",
+        f"{_GATEWAY}: CPU (% of one core)",
+        "hand-written poller (pymodbus + OpenTelemetry SDK)",
+    ),
+    Headline("That gateway's peak memory", f"{_GATEWAY}: peak memory (RSS)", None),
+)
