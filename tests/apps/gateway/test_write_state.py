@@ -240,7 +240,7 @@ def test_expired_lease_is_given_up_if_another_client_has_changed_the_value(rule,
     point = replace(check(leased(3000), 3000, 10).point, rewrites=rewrites)
     step = check(point, FOREIGN_VALUE, 60, rule)
     assert (step.action, step.point.until) == (Action.GIVE_UP, 0)
-    assert point.at < step.point.at < START + 1, "it must not replace a peer's later lease"
+    assert point.at < step.point.at < START + 2, "it must not replace a peer's later lease"
 
 
 @pytest.mark.parametrize(

@@ -557,7 +557,7 @@ def check(
     policy = _repair_policy(point, rule, gateway, restart)
     is_undisturbed = policy.responsible and restart is Restart.NONE
     if phase is Phase.EXPIRED and is_undisturbed and _is_overruled(step, rule, current, now):
-        return Step(replace(step.point, until=0.0, at=_next_version(step.point)), Action.GIVE_UP)
+        return Step(_give_up(step.point, now), Action.GIVE_UP)
     if _is_revert_due(point, rule, now):
         return replace(step, action=Action.REVERT)
     lease_removed = rule is None or rule.lease is None
@@ -681,12 +681,18 @@ def _handle_different_value(step: Step, current: Any, now: float, policy: _Repai
         return _restore(point, now, repeats=policy.repeats)
     if not point.reverted and (is_lost or not policy.responsible):
         return replace(step, action=Action.REFUSE, refusal=policy.refusal or _OUTDATED_COPY)
-    ended = replace(point, until=0.0, at=_next_version(point, now))
+    ended = _give_up(point, now)
     if step.adjustment is Adjustment.RESET:
         return Step(ended, Action.ABANDON, step.adjustment)
     # Another client wrote the value, or another gateway during a partition. Only that writer may
     # revert it, so give up the lease.
     return Step(ended, Action.GIVE_UP, step.adjustment)
+
+
+def _give_up(point: SetPoint, now: float) -> SetPoint:
+    """End a lease without superseding a later one from the other side of a partition."""
+    # The version advances by a whole second, because `forget_age` truncates it to seconds.
+    return replace(point, until=0.0, at=_next_version(point, min(now, point.at + 1)))
 
 
 def _restore(point: SetPoint, now: float, *, repeats: bool, readable: bool = True) -> Step:

@@ -1,0 +1,92 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Leases while two gateways can reach their device, but not each other."""
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+
+import pytest
+
+from heliograph.store import clock_correction
+from tests.apps.gateway.clock_steps import TIME_ERROR, change_stored_boot
+from tests.support.faulty_network import Host, faulty_network
+from tests.support.gateway import RunningGateway, modbus_client, proxy_entry, serve_device
+from tests.support.ports import free_port
+from tests.support.virtual_time import virtual_time
+
+pytestmark = pytest.mark.medium
+
+DEVICE_FILE = "holding_registers: {limit: {address: 0, mode: rw}}"
+NAMES = ("g1@127.0.0.1", "g2@127.0.0.1")
+LEASE_S = 120
+PARTITION_S = 60
+SETTLED_S = 15
+SAFE = 6
+
+
+async def write_limit(gateway, value):
+    async def write():
+        async with modbus_client(gateway.proxy_port("pump")) as client:
+            return await client.write_register(0, value)
+
+    response = await Host("client").run(asyncio.create_task, write())
+    assert not response.isError()
+
+
+@asynccontextmanager
+async def pair_with_a_lease(directory):
+    """Yield the device, the gateway that has leased its value, and the standby."""
+    settings = {"writes": {"limit": {"for": LEASE_S, "safe": SAFE}}}
+    settings["groups"] = {"all": {"every": 3600}}
+    seeds = {name: f"127.0.0.1:{free_port()}" for name in NAMES}
+    async with AsyncExitStack() as stack:
+        serving = stack.enter_async_context(serve_device(directory, DEVICE_FILE, **settings))
+        device, config = await Host("device").run(asyncio.create_task, serving)
+        gateways = []
+        for name in NAMES:
+            (directory / name).mkdir()
+            cluster = {"name": name, "listen": seeds[name], "seeds": seeds}
+            pump = {**config["devices"]["pump"], "serve": [proxy_entry(writes=["limit"])]}
+            gateway = RunningGateway(
+                directory / name, {"devices": {"pump": pump}, "cluster": cluster}
+            )
+            stack.push_async_callback(gateway.stop)
+            await Host(name).run(asyncio.create_task, gateway.start())
+            gateways.append(gateway)
+        await asyncio.sleep(10)
+        active, standby = gateways
+        if standby.gateway.state()["devices"]["pump"].get("state") == "ok":
+            active, standby = standby, active
+        await write_limit(active, 32)
+        await asyncio.sleep(SETTLED_S)
+        yield device, active, standby
+
+
+@virtual_time
+async def test_lease_from_the_other_side_of_a_partition_ends_in_the_safe_value(tmp_path):
+    with faulty_network() as network:
+        async with pair_with_a_lease(tmp_path) as (device, _, standby):
+            network.stall(*NAMES, PARTITION_S)
+            network.stall(*reversed(NAMES), PARTITION_S)
+            await asyncio.sleep(PARTITION_S / 2)
+            await write_limit(standby, 16)
+            await asyncio.sleep(LEASE_S + 5)
+            assert device.written == [("limit", 32), ("limit", 16), ("limit", SAFE)]
+
+
+@pytest.mark.parametrize("remaining_s", [60, 1])
+@virtual_time
+async def test_standby_that_missed_an_operators_change_does_not_undo_it_after_a_reboot(
+    tmp_path, monkeypatch, remaining_s
+):
+    monkeypatch.setattr(clock_correction, "_adjtimex", lambda _: TIME_ERROR)
+    async with pair_with_a_lease(tmp_path) as (device, active, standby):
+        await asyncio.gather(standby.stop(), asyncio.sleep(LEASE_S - SETTLED_S - remaining_s))
+        device["limit"] = 99
+        await asyncio.sleep(LEASE_S)
+        assert device["limit"] == 99
+        await active.stop()
+        change_stored_boot(active.directory / "gateway.writes")
+        await active.start()
+        await standby.start()
+        await asyncio.sleep(30)
+        assert device["limit"] == 99
