@@ -508,3 +508,19 @@ async def test_each_lease_reports_its_failure_to_write_the_safe_value(tmp_path):
                 await asyncio.sleep(100)
             assert outcomes(events) == [("refused", "4000")]
             assert device["limit"] == 4000
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_write_that_exceeds_the_batch_limit_starts_no_lease(tmp_path):
+    schema = SCHEMA + (
+        "  energy: {address: 40-41, codec: uint32, mode: rw}\n"
+        "max_batch_writes: {holding_registers: 1}\n"
+    )
+    writes = {"limit": LEASE, "energy": {}}
+    async with gateway_with_proxy(tmp_path, schema, writes=writes) as (gateway, device, _):
+        values = {"limit": 1000, "energy": 5}
+        message = {"device": "pump", "values": values, "writer": "operator", "reason": ""}
+        assert "error" in await gateway.send_command(message)
+        await asyncio.sleep(60)
+    assert device.written == []

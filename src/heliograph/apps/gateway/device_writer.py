@@ -18,6 +18,7 @@ from heliograph.apps.gateway.shared_link import WRITE_GUARD
 from heliograph.modboss import DeviceError, ExceptionReplyError, WriteMismatchError, awrite
 from heliograph.modboss.codecs.bits import BitChange
 from heliograph.modboss.engine.verification import write_once
+from heliograph.modboss.errors import BatchTooLargeError
 from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.object_types import ObjectType
 
@@ -151,6 +152,9 @@ class DeviceWriter:
             await awrite(self.schema, to_codec_values(self.schema, dict(values)), send, **options)
         except WriteDroppedError:
             self.reached.clear()
+            raise
+        except BatchTooLargeError:  # raised before the first request
+            self.reached.difference_update(values)
             raise
         except DeviceError as error:
             if not error.doubt and not isinstance(error, WriteMismatchError):
