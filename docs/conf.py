@@ -58,7 +58,5 @@ nitpick_ignore_regex = [
         "py:class",
         r"heliograph\..*\.(Nanoseconds|Seconds|PymodbusClientLike|injected_faults\.Fault)",
     ),
-    ("py:class", r"heliograph\..*\.(AttachedHandler|BaseCore|Footing|Intake|Judged|Origin)"),
-    ("py:class", r"heliograph\..*\.(Settings|StaleReferences|UnsafeDeclaration|Workers)"),
-    ("py:class", r"heliograph\..*\.AttachedEvents"),
+    ("py:class", r"heliograph\..*\.(AttachedEvents|AttachedHandler|Footing|Settings)"),
 ]

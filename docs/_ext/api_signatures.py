@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prepare signatures for autodoc: readable defaults and no former names."""
+"""Prepare signatures for autodoc: readable defaults, and no former names or internals."""
 
 from __future__ import annotations
 
 import inspect
+import re
 from datetime import timedelta
 from inspect import Parameter
 from typing import Any, get_type_hints
@@ -12,6 +13,21 @@ from sphinx.application import Sphinx
 from sphinx.pycode import ModuleAnalyzer
 
 from heliograph._util.aliases import REQUIRED, Alias
+
+# Released parameters and attributes that only the compatibility page lists, by function or class.
+UNLISTED = {
+    "Aggregate": {"workers"},
+    "Node": {"busy_poll"},
+    "Node.call": {"deadline"},
+    "Node.join": {"deadline"},
+    "Node.request": {"deadline"},
+    "Node.sync_join": {"deadline"},
+    "Receiver": {"intake"},
+    "SimulatedNode": {"core", "judged"},
+    "awrite": {"origin"},
+    "read": {"origin"},
+    "write": {"origin"},
+}
 
 
 class SourceText(str):
@@ -35,10 +51,27 @@ def simplify_signature(_app: Sphinx, value: Any, _is_bound: bool) -> None:
     for index, (name, parameter) in enumerate(signature.parameters.items()):
         if isinstance(parameter.default, Alias) or (index > 0 and name.startswith("_")):
             continue
+        if name in find_unlisted(function):
+            continue
         if is_duration(parameter):
             function.__annotations__[name] = timedelta | get_type_hints(function)[name]
         parameters.append(parameter.replace(default=readable_default(parameter)))
     function.__signature__ = signature.replace(parameters=parameters)
+
+
+def find_unlisted(value: object) -> set[str]:
+    """Return the names to omit from the entry of a function or a class."""
+    owner = getattr(value, "__qualname__", "").removesuffix(".__init__")
+    return UNLISTED.get(owner, set())
+
+
+def remove_unlisted_descriptions(
+    _app: Sphinx, _what: str, _name: str, value: object, _options: object, lines: list[str]
+) -> None:
+    """Remove the unlisted names, with their continuation lines, from a docstring's sections."""
+    for name in find_unlisted(value):
+        description = rf"\n {{4}}{name}: .*(\n {{8}}.*)*"
+        lines[:] = re.sub(description, "", "\n".join(lines)).split("\n")
 
 
 def hide_overloads(module_name: str) -> None:
@@ -81,3 +114,5 @@ def setup(app: Sphinx) -> None:
     """Register the hooks."""
     app.connect("autodoc-process-bases", list_public_bases)
     app.connect("autodoc-before-process-signature", simplify_signature)
+    # This must run before napoleon converts the sections.
+    app.connect("autodoc-process-docstring", remove_unlisted_descriptions, priority=300)

@@ -4,11 +4,14 @@
 from __future__ import annotations
 
 import importlib
+import inspect
+import re
 from pathlib import Path
 
 import pytest
 
 import heliograph
+from heliograph._util.aliases import Alias
 from tests.docs.api_entries import API_PAGES, list_entries, resolve_entry
 
 ENTRIES = list_entries(*API_PAGES)
@@ -69,6 +72,16 @@ def test_every_exception_of_a_documented_module_is_listed():
     ]
 
     assert unlisted == [], "add them to docs/reference/exceptions.md"
+
+
+def test_configure_documents_its_arguments_in_signature_order():
+    configure = resolve_entry("heliograph.otel.configure")
+    parameters = inspect.signature(configure).parameters
+    current = [name for name in parameters if not isinstance(parameters[name].default, Alias)]
+
+    documented = re.findall(r"(?m)^ {4}([a-z_]+): ", inspect.getdoc(configure))
+
+    assert documented == current
 
 
 def test_every_entry_is_exported_by_its_module():
