@@ -47,7 +47,6 @@ HEADLINES = (
         "SDK Logger.emit()",
     ),
     Headline("CPU time added to a FastAPI request", _REQUEST, _MANUAL_SDK, in_readme=True),
-    Headline("CPU time added to a FastAPI request", _REQUEST, "logfire"),
     Headline(
         "The same, with the live page",
         "CPU time that configure() and the live page add to a request",
