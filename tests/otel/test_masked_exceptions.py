@@ -330,6 +330,37 @@ except KeyError:
 
 
 @pytest.mark.thorough
+@pytest.mark.parametrize("has_queue", [False, True])
+def test_exception_that_is_logged_as_a_value_is_masked(collector, has_queue):
+    script = f"""
+from concurrent.futures import ThreadPoolExecutor
+from logging.handlers import QueueHandler, QueueListener
+from queue import Queue
+from opentelemetry.instrumentation.logging.handler import LoggingHandler
+
+if {has_queue}:
+    listener = QueueListener(Queue(), LoggingHandler())
+    listener.handlers[0].addFilter(bool)
+    log.addHandler(QueueHandler(listener.queue))
+with heliograph.bind(patient={PATIENT!r}):
+    log.error("failed: %s", KeyError({PATIENT!r}))
+error = ThreadPoolExecutor().submit(look_up).exception()
+log.error(error)
+log.error("failed: %r", error)
+log.error("failed: %s", [None, error])
+log.error("failed", extra=dict(error=error))
+log.error(dict(event="failed", error=error))
+if {has_queue}:
+    listener.start()
+    listener.stop()
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    assert ["***" in str(log) for log in logged(collector)] == [True] * 6
+    assert PATIENT not in str(collector.batches)
+
+
+@pytest.mark.thorough
 def test_record_that_a_queue_has_turned_into_text_is_masked(collector):
     script = """
 from logging.handlers import QueueHandler, QueueListener

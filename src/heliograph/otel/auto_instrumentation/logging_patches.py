@@ -37,7 +37,7 @@ from heliograph.otel.auto_instrumentation.logging_routes import (
 )
 from heliograph.otel.auto_instrumentation.scrubbers import scrubbers, warn_once
 from heliograph.otel.process.hooks import as_logging_frame, process_hooks
-from heliograph.otel.recording.sensitive_values import sensitive_texts
+from heliograph.otel.recording.sensitive_values import sensitive_texts_in
 
 if TYPE_CHECKING:
     from heliograph.otel.recording.sdk_names import LogRecord
@@ -105,7 +105,7 @@ class _Dispatch:
     def delegate(self, handler_id: int | None = None) -> None:
         if self.delegation is _NOT_DELEGATED and not self.is_withheld:
             self.delegation = _Delegation(tuple(bound()), handler_id)
-            self.delegation.sensitive = sensitive_texts(self.record.exc_info)
+            self.delegation.sensitive = sensitive_texts_in(self.record)
 
 
 class _ThreadState(threading.local):

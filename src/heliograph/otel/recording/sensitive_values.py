@@ -8,6 +8,7 @@ then logged. Nothing is recorded until an operation fails, and the exception is 
 from __future__ import annotations
 
 import json
+import logging
 import re
 import sys
 import weakref
@@ -29,6 +30,7 @@ _MAX_EXCEPTIONS: Final = 10_000
 _MAX_CHARACTERS: Final = 4096  # of one exception's values; beyond that, all its lines are masked
 _MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, only frames remain
 _LIMITS: Final = Limits(items=1024, text=_MAX_CHARACTERS + 1)
+_MAX_LOGGED_DEPTH: Final = 2  # reaches the items of a list in a record's arguments
 _IN_EVERY_LINE: Final = ""
 # Masking a shorter value would reveal it, as in `not *** valid grade`, so its whole line is masked.
 _MIN_VALUE_LENGTH: Final = 6
@@ -53,7 +55,7 @@ def remember_values(
 
 
 def sensitive_texts(exception: object = None) -> Sequence[str]:
-    """Return the texts to mask for an exception or `exc_info`, and for the one being handled."""
+    """Return the texts to mask for an exception or a tuple of them, and the one being handled."""
     if exception is None and sys.exception() is None:
         return ()
     chain = _chain_of(*exception if type(exception) is tuple else [exception], sys.exception())
@@ -71,6 +73,26 @@ def sensitive_texts(exception: object = None) -> Sequence[str]:
     return sorted(texts, key=len, reverse=True)  # one may contain another
 
 
+def sensitive_texts_in(logged: logging.LogRecord, raised: object = None) -> Sequence[str]:
+    """Return `sensitive_texts(raised)`, and the texts for the exceptions in a record's values.
+
+    An exception from a future or from `asyncio.gather` is often logged without `exc_info`.
+    """
+    if not _remembered and not _sensitive_bound_values():  # most records need no search
+        return ()
+    exceptions = _find_exceptions([raised, *vars(logged).values()], _MAX_LOGGED_DEPTH)
+    return sensitive_texts(tuple(exceptions) or None)
+
+
+def _find_exceptions(values: Iterable[Any], depth: int) -> Iterator[BaseException]:
+    for value in values:
+        kind = type(value)
+        if issubclass(kind, BaseException):
+            yield value
+        elif depth and kind in (dict, list, tuple):
+            yield from _find_exceptions([*value.values()] if kind is dict else value, depth - 1)
+
+
 def mask_texts(text: str, sensitive: Sequence[str]) -> str:
     """Mask the result of `sensitive_texts` in a string, except in the locations of stack frames."""
     parts = _FRAME.split(text) if sensitive else [text]
@@ -86,10 +108,8 @@ def _remember(chain: Sequence[BaseException], values: list[object]) -> None:
 
     Each one needs them, because `except*` moves a group's members to a new group.
     """
-    if chain and (fields := bound()):
-        values += [
-            fields[name] for name in shared_redactor.rules().withheld(fields, exported=False)
-        ]
+    if chain:
+        values += _sensitive_bound_values()
     lines = {line for value in values for text in _texts_of(value) for line in _lines_of(text)}
     for link in chain if lines else ():
         identity = identity_of(link)
@@ -97,6 +117,12 @@ def _remember(chain: Sequence[BaseException], values: list[object]) -> None:
         known.update(lines if sum(map(len, known | lines)) <= _MAX_CHARACTERS else [_IN_EVERY_LINE])
         if len(_remembered) > _MAX_EXCEPTIONS:
             _remembered.popitem(last=False)
+
+
+def _sensitive_bound_values() -> list[object]:
+    if not (fields := bound()):
+        return []
+    return [fields[name] for name in shared_redactor.rules().withheld(fields, exported=False)]
 
 
 def _chain_of(*exceptions: object) -> list[BaseException]:
