@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+from collections import deque
 
 import pytest
 
@@ -46,6 +47,11 @@ def test_declared_and_bound_fields_and_results_are_masked_in_a_copy(collector):
     assert json.loads(span.attributes["cart"]) == logged["cart"] == details("***")
     assert json.loads(span.status_message) == {"email": "***", "plan": "gold"}
     assert original == details()
+
+
+def test_bound_deque_is_masked_like_a_list(collector):
+    with exporting(collector, SHOP), heliograph.bind(recent=deque([details()])):
+        assert add_context(None, "info", {})["recent"] == [details("***")]
 
 
 def test_field_is_masked_for_the_providers_of_the_application(application, telemetry):

@@ -13,7 +13,7 @@ The rules are:
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, MutableSequence, Sequence
 from functools import lru_cache
 from typing import Any, Final, TypeAlias
 
@@ -125,7 +125,7 @@ class BoundRules:
         """Mask the withheld names and `keys` inside the fields, which converts those to `plain`."""
         if names := (self.unexported if exported else self._sensitive).union(keys):
             for name, value in fields.items():
-                if issubclass(type(value), (Mapping, list, tuple, Ok, Error)):
+                if issubclass(type(value), (Mapping, MutableSequence, tuple, Ok, Error)):
                     simplified = plain(value, messages=messages)
                     if (masked := mask_keys(simplified, names)) != simplified:
                         fields = {**fields, name: masked}
