@@ -28,7 +28,7 @@ PINS   := -c constraints.txt
 # `worksteal` keeps a file's tests on one worker until another is idle, so that most expensive
 # fixtures are only set up once.
 PYTEST := $(BIN)/python -m pytest -n $(WORKERS) --dist worksteal
-QUICK  := -m "not (medium or thorough or slow)"
+QUICK  := -m "security or not (medium or thorough or slow)"
 PYTEST_WITH_COVERAGE := COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml" $(PYTEST) -p tests.support.untraced_children
 
 # Without cached bytecode, every process that a test starts would compile its imports again.

@@ -258,12 +258,15 @@ CONSUMERS = {
 
 # `tests/privacy` crosses the sources with the outputs. Here, each consumer gets one catalog from
 # the code and one that it has to discover, and each other source is tried with one consumer.
-@pytest.mark.security
 @pytest.mark.parametrize("order", ["catalog first", "consumer first"])
 @pytest.mark.parametrize(
     ("supply", "consumer"),
     [
-        pytest.param(supply, consumer, marks=() if supply == "typed module" else pytest.mark.medium)
+        pytest.param(
+            supply,
+            consumer,
+            marks=pytest.mark.security if supply == "typed module" else pytest.mark.medium,
+        )
         for supply in SUPPLIES
         for consumer in (CONSUMERS if supply in {"typed module", "environment"} else ["Console"])
     ],
@@ -489,10 +492,12 @@ def test_observer_of_a_node_can_opt_out_of_redaction(collector):
 BROKEN = VAULT + "nonsense: 1\n"
 
 
-@pytest.mark.security
 @pytest.mark.medium
 @pytest.mark.parametrize("consumer", ["Console", "JsonLines", "LogLine"])
-@pytest.mark.parametrize("supply", ["environment", "pyproject.toml", "missing file"])
+@pytest.mark.parametrize(
+    "supply",
+    [pytest.param("environment", marks=pytest.mark.security), "pyproject.toml", "missing file"],
+)
 def test_handlers_withhold_the_values_of_an_unreadable_catalog(supply, consumer, monkeypatch):
     Path("vault.yaml").write_text(BROKEN)
     LISTED.get(supply, lambda _: list_in_project("missing.yaml"))(monkeypatch)
@@ -796,9 +801,14 @@ def test_concurrent_declarations_are_all_recorded():
     assert len(record.policy.class_only) == 200
 
 
-@pytest.mark.security
 @pytest.mark.thorough
-@pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
+@pytest.mark.parametrize(
+    "method",
+    [
+        pytest.param(method, marks=pytest.mark.security if method == "spawn" else ())
+        for method in multiprocessing.get_all_start_methods()
+    ],
+)
 def test_child_process_inherits_a_catalog_that_was_loaded_in_code(collector, method):
     Path("app.py").write_text(
         f"""\

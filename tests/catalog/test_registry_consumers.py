@@ -233,9 +233,10 @@ def test_handler_withholds_values_if_catalogs_cannot_be_parsed(source, site, cap
     assert "withheld" in caplog.text
 
 
-@pytest.mark.security
 @pytest.mark.medium
-@pytest.mark.parametrize("given", ["all", "another", "none"])
+@pytest.mark.parametrize(
+    "given", ["all", "another", pytest.param("none", marks=pytest.mark.security)]
+)
 def test_ready_made_handlers_redact_sensitive_fields(source, site, caplog, given):
     caplog.set_level("INFO")
     catalog = load() if given == "all" else {"another": "hw", "none": None}[given]

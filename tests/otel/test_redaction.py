@@ -97,8 +97,15 @@ def exported(program, directory, signals=("traces", "logs")):
         return [str(receiver.accepted(signal)) for signal in signals]
 
 
-@pytest.mark.security
-@pytest.mark.parametrize("setup", [SDK, CONFIGURE, INSTRUMENT], ids=["sdk", "own", "instrument"])
+@pytest.mark.parametrize(
+    "setup",
+    [
+        pytest.param(SDK, marks=pytest.mark.security),
+        pytest.param(CONFIGURE, marks=pytest.mark.security),
+        INSTRUMENT,
+    ],
+    ids=["sdk", "own", "instrument"],
+)
 def test_declared_urls_are_redacted(setup, tmp_path):
     for signal in exported(setup + EMIT, tmp_path):
         assert "https://***@depot.example/reset/***?sig=***&n=1" in signal

@@ -127,8 +127,7 @@ def scrubbed(setup, application, monkeypatch, tmp_path):
         yield starters[setup.rpartition("-")[2]]
 
 
-@pytest.mark.security
-@pytest.mark.parametrize("fails", [False, True])
+@pytest.mark.parametrize("fails", [pytest.param(False, marks=pytest.mark.security), True])
 def test_replaced_attribute_stays_replaced(scrubbed, fails):
     app = scrubbed(replace_address)
 

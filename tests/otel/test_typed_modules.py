@@ -143,11 +143,16 @@ def test_module_exports_the_same_data_as_its_file(imported, dispatcher, caplog):
     assert [item.attributes for item in (*deployed.spans, *deployed.logs)] == [attributes] * 4
 
 
-@pytest.mark.security
 @pytest.mark.medium
 @in_either_order
 @pytest.mark.parametrize("stricter", ["file", "module"])
-@pytest.mark.parametrize("options", [{}, {"catalogs": "heliograph", "undeclared": "export"}])
+@pytest.mark.parametrize(
+    "options",
+    [
+        pytest.param({}, marks=pytest.mark.security),
+        {"catalogs": "heliograph", "undeclared": "export"},
+    ],
+)
 def test_file_wins_but_either_copy_withholds_a_field(imported, stricter, options):
     file, module = (MILL, PERMISSIVE_MILL) if stricter == "file" else (PERMISSIVE_MILL, MILL)
     list_file(file.replace("mill.sacks", "mill.bags"))

@@ -91,9 +91,10 @@ def span_addresses(collector):
     return {span.name: span.attributes["to"] for span in collector.spans}
 
 
-@pytest.mark.security
 @pytest.mark.slow
-@pytest.mark.parametrize("method", ["spawn", "forkserver"])
+@pytest.mark.parametrize(
+    "method", [pytest.param("spawn", marks=pytest.mark.security), "forkserver"]
+)
 def test_worker_withholds_and_counts_until_it_has_the_processors(run, collector, method):
     if method not in multiprocessing.get_all_start_methods():
         pytest.skip(f"{sys.platform} has no {method}")
