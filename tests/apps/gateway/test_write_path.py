@@ -263,6 +263,7 @@ async def test_write_only_register_gets_every_command_and_its_safe_value(tmp_pat
     assert len(device.requests) == before + 4
 
 
+@pytest.mark.security
 @pytest.mark.medium
 @virtual_time
 async def test_allow_applies_to_the_device_that_declares_it(tmp_path):

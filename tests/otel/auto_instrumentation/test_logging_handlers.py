@@ -68,6 +68,7 @@ def run(script, collector, module=INSTRUMENTATION_MODULE):
     return completed, bodies
 
 
+@pytest.mark.security
 @pytest.mark.parametrize("module", HANDLER_MODULES)
 def test_handler_decides_what_is_exported_on_every_route(collector, module):
     script = """
