@@ -145,7 +145,7 @@ load: $(DEV) ## run one gateway with 100 devices for half an hour; ARGS="--minut
 	@mkdir -p build
 	$(BIN)/python -m benchmarks.gateway --report build/load.md $(ARGS)
 
-soak: $(DEV) ## run several gateways with injected faults for half an hour; ARGS="--minutes 5"
+soak: $(DEV) ## run several gateways with injected faults for 50 minutes; ARGS="--minutes 5"
 	@mkdir -p build
 	$(BIN)/python -m benchmarks.gateway.soak --report build/soak.md $(ARGS)
 
