@@ -43,7 +43,7 @@ from benchmarks.harness import Effort, amounts, compared, conditions, machine, r
 from benchmarks.others import Others, percent
 from heliograph.modboss import Link, LinkError, transport_from_url
 from heliograph.modboss.virtual import Delay, VirtualDevice, VirtualServer
-from heliograph.otel.delivery import protobuf
+from heliograph.otel.delivery import otlp_messages, protobuf
 
 DISTRIBUTIONS = (
     "pymodbus",
@@ -180,7 +180,7 @@ def encoding_results(effort: Effort) -> Iterator[str]:
     cases = {"repeated values": count(1000, step=0), "unique values": count(1000)}
     for case, numbers in cases.items():
         sample = record_spans(numbers)
-        request = protobuf.REQUESTS["traces"].FromString(protobuf.encode_spans(sample))
+        request = otlp_messages.REQUESTS["traces"].FromString(protobuf.encode_spans(sample))
         if request != trace_encoder.encode_spans(sample):
             raise RuntimeError("the two encoders produce different requests")
         ours: list[float] = []

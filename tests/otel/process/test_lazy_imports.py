@@ -1,18 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The HTTP client and protobuf are imported at the first export, whenever that happens."""
+"""The HTTP client is imported at the first export, and protobuf when a response needs it."""
 
 from __future__ import annotations
 
 import signal
 import sys
-from typing import TYPE_CHECKING
 
 import pytest
 
 from tests.support.exporting import run_script
-
-if TYPE_CHECKING:
-    from tests.support.collectors import FakeCollector
+from tests.support.scripted_collector import RESPONSE_TYPES, Response, serve_otlp_http
 
 pytestmark = pytest.mark.thorough
 posix_only = pytest.mark.skipif(sys.platform == "win32", reason="needs fork and signals")
@@ -49,13 +46,39 @@ assert importing.wait(20)
 """
 
 
-def span_names(collector: FakeCollector) -> list[str]:
-    return sorted(span.name for span in collector.spans)
+@pytest.fixture
+def collector():
+    """A collector that responds to spans with a warning, which only protobuf can parse."""
+    warning = RESPONSE_TYPES["traces"](partial_success={"error_message": "quota is low"})
+    bodies = {"traces": warning.SerializeToString()}
+    with serve_otlp_http() as server:
+        server.choose_response = lambda signal, _request: Response(body=bodies.get(signal, b""))
+        yield server
+
+
+def span_names(collector) -> list[str]:
+    return sorted(span.name for span in collector.accepted("traces"))
+
+
+@pytest.mark.parametrize("fields", [{}, {"partial_success": {}}])
+def test_successful_export_does_not_import_protobuf(collector, fields):
+    script = """
+emit("job.run")
+heliograph.execute("job.done", {"rows": 1})
+assert bridge.flush(20)
+assert "google.protobuf" not in sys.modules
+"""
+    success = Response(body=RESPONSE_TYPES["traces"](**fields).SerializeToString())
+    collector.choose_response = lambda _signal, _request: success
+
+    run_script(CONFIGURE + script, export_to=collector)
+
+    assert {received.signal for received in collector.received} == {"traces", "metrics", "logs"}
 
 
 @pytest.mark.parametrize("auto_instrument", ["false", "true"])
 def test_configure_imports_neither_the_http_client_nor_protobuf(
-    collector: FakeCollector, auto_instrument: str
+    collector, auto_instrument: str
 ) -> None:
     script = """
 emit("job.run")
@@ -87,7 +110,7 @@ assert loaded == [otel.FlushResult.__module__], loaded
     run_script(script, export_to=collector)
 
 
-def test_first_export_succeeds_during_interpreter_shutdown(collector: FakeCollector) -> None:
+def test_first_export_succeeds_during_interpreter_shutdown(collector) -> None:
     script = """
 import atexit
 
@@ -105,7 +128,7 @@ def emit_at_exit():
 
 @posix_only
 @each_dependency
-def test_child_forked_during_the_import_can_export(collector: FakeCollector, module: str) -> None:
+def test_child_forked_during_the_import_can_export(collector, module: str) -> None:
     script = """
 from heliograph._util.forks import locks
 locks._ACQUIRE_TIMEOUT_S = 20  # the import may take long on a busy machine
@@ -121,7 +144,7 @@ assert os.wait()[1] == 0
 
 
 @each_dependency
-def test_slow_import_extends_the_exit_deadline(collector: FakeCollector, module: str) -> None:
+def test_slow_import_extends_the_exit_deadline(collector, module: str) -> None:
     script = """
 bridge.exit_timeout = 3
 slow_import = threading.Timer(4, resume.set)
@@ -135,7 +158,7 @@ slow_import.start()
 
 @posix_only
 @each_dependency
-def test_sigterm_during_the_import_still_flushes(collector: FakeCollector, module: str) -> None:
+def test_sigterm_during_the_import_still_flushes(collector, module: str) -> None:
     script = """
 emit("job.during")
 signal.raise_signal(signal.SIGTERM)
@@ -149,8 +172,19 @@ threading.Event().wait()
     assert span_names(collector) == ["job.before", "job.during"]
 
 
-@each_dependency
-def test_failed_import_is_logged_and_retried(collector: FakeCollector, module: str) -> None:
+def test_response_without_a_parser_is_logged_and_not_sent_again(collector):
+    script = """
+sys.modules["google.protobuf"] = None
+emit("job.run")
+bridge.flush(20)
+"""
+    completed = run_script(CONFIGURE + script, export_to=collector)
+
+    assert span_names(collector) == ["job.run"]
+    assert "google.protobuf" in completed.stderr
+
+
+def test_failed_import_is_logged_and_retried(collector) -> None:
     script = """
 sys.modules[sys.argv[1]] = None
 emit("job.run")
@@ -158,7 +192,7 @@ assert not bridge.flush(20)
 del sys.modules[sys.argv[1]]
 assert bridge.flush(20)
 """
-    completed = run_script(CONFIGURE + script, module, export_to=collector)
+    completed = run_script(CONFIGURE + script, "urllib3", export_to=collector)
 
     assert span_names(collector) == ["job.run"]
     assert "can't be imported" in completed.stderr
@@ -167,7 +201,7 @@ assert bridge.flush(20)
 @pytest.mark.parametrize(
     "module", ["urllib3", "certifi", "google.protobuf", "google.rpc", "opentelemetry.proto"]
 )
-def test_configure_reports_a_missing_package(collector: FakeCollector, module: str) -> None:
+def test_configure_reports_a_missing_package(collector, module: str) -> None:
     hide = "import sys; sys.modules[sys.argv[1]] = None"
 
     completed = run_script(hide + CONFIGURE, module, export_to=collector, exit_code=1)

@@ -25,7 +25,8 @@ from heliograph.metrics import Aggregate
 from heliograph.otel.auto_instrumentation import shared_instruments
 from heliograph.otel.auto_instrumentation.providers import LibraryMetrics, _Ids, _Tracers
 from heliograph.otel.auto_instrumentation.shared_instruments import Meters
-from heliograph.otel.delivery.protobuf import REQUESTS, encode_spans
+from heliograph.otel.delivery.otlp_messages import REQUESTS
+from heliograph.otel.delivery.protobuf import encode_spans
 from heliograph.otel.metrics import sampled_span, to_metrics_data
 from heliograph.otel.recording.recorded_span import OwnSpan, readable
 from heliograph.otel.recording.sdk_metrics import scoped_metrics_data

@@ -1,121 +1,171 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Encode an aggregate's metrics as an OTLP request, with protobuf's generated classes.
+"""Encode an aggregate's metrics as an OTLP request, in the same way as spans and log records.
 
-The result equals that of the SDK's encoder, which would import the SDK's entire metrics package.
+The result equals that of the SDK's encoder, but doesn't need protobuf, which is slow to import.
+The numeric literals are field numbers from OTLP's `metrics.proto`.
 """
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Mapping, Sequence
 from math import isfinite
 from typing import TYPE_CHECKING, Any, Final
 
-from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
-from opentelemetry.proto.metrics.v1 import metrics_pb2
-
-from heliograph.metrics import MetricPoints, Scope
+from heliograph._util.otlp_requests import message, varint
+from heliograph.metrics import Definition, MetricPoints, Scope
 from heliograph.metrics.points import ExponentialPoint, HistogramPoint, NumberPoint, Point
-from heliograph.otel.delivery.protobuf import add_attributes
+from heliograph.otel.delivery.protobuf import (
+    attribute_fields,
+    fixed64_field,
+    string_field,
+    varint_field,
+)
 from heliograph.otel.delivery.reserved_labels import warn_about_reserved_labels
 from heliograph.otel.delivery.staleness_markers import StalenessMarker
-from heliograph.otel.recording.exceptions import encodable
 
 if TYPE_CHECKING:
     from heliograph.otel.delivery.export_queues import MetricBatch
 
 _INT64_LIMIT: Final = 2**63
-_TEMPORALITIES: Final = {
-    "cumulative": metrics_pb2.AGGREGATION_TEMPORALITY_CUMULATIVE,
-    "delta": metrics_pb2.AGGREGATION_TEMPORALITY_DELTA,
-}
+_TEMPORALITIES: Final = {"delta": 1, "cumulative": 2}
+_FLAG_NO_RECORDED_VALUE: Final = 1
 
 
-def metrics_request(batch: MetricBatch) -> ExportMetricsServiceRequest:
-    """Build the export request for a batch."""
-    request = ExportMetricsServiceRequest()
-    parent = request.resource_metrics.add(schema_url=batch.resource.schema_url)
-    parent.resource.SetInParent()
-    add_attributes(parent.resource, batch.resource.attributes)
-    groups: dict[Scope, metrics_pb2.ScopeMetrics] = {}
+def encode_metrics(batch: MetricBatch) -> bytes:
+    """Encode the export request for a batch."""
+    groups: dict[Scope, list[bytes]] = {}
     for metric in batch.metrics:
         warn_about_reserved_labels(metric.name, metric.points)
-        scope = metric.scope
-        group = groups.get(scope)
-        if group is None:
-            group = groups[scope] = parent.scope_metrics.add(schema_url=_text(scope.schema_url))
-            group.scope.name = _text(scope.name)
-            group.scope.version = _text(scope.version)
-        _fill_metric(group.metrics.add(), metric)
-    return request
+        groups.setdefault(metric.scope, []).append(_metric(metric))
+    return message(
+        1,
+        message(1, _attributes(1, batch.resource.attributes)),
+        *[_scope(scope, metrics) for scope, metrics in groups.items()],
+        string_field(3, batch.resource.schema_url),
+    )
 
 
-def _text(text: str | None) -> str:
-    return encodable(text) if text else ""
+def scope_identity(scope: Scope) -> bytes:
+    """Encode the field that starts a `ScopeMetrics` message."""
+    return message(1, string_field(1, scope.name), string_field(2, scope.version))
 
 
-def _fill_metric(message: metrics_pb2.Metric, metric: MetricPoints) -> None:
-    message.name = _text(metric.name)
-    message.unit = _text(metric.unit)
-    message.description = _text(metric.description)
-    data: Any
-    if metric.instrument == "last_value":
-        data = message.gauge
-    elif metric.instrument in {"counter", "sum"}:
-        data = message.sum
-        data.is_monotonic = metric.monotonic
-    else:
-        data = message.exponential_histogram if metric.definition.exponential else message.histogram
+def metric_identity(metric: Definition) -> bytes:
+    """Encode the fields that start a `Metric` message."""
+    return (
+        string_field(1, metric.name)
+        + string_field(2, metric.description)
+        + string_field(3, metric.unit)
+    )
+
+
+def _scope(scope: Scope, metrics: Sequence[bytes]) -> bytes:
+    return message(2, scope_identity(scope), *metrics, string_field(3, scope.schema_url))
+
+
+def _metric(metric: MetricPoints) -> bytes:
     is_gauge = metric.instrument == "last_value"
-    if not is_gauge:
-        data.aggregation_temporality = _TEMPORALITIES[metric.temporality]
-    for point in metric.points:
-        added = data.data_points.add(time_unix_nano=point.time)
-        if not is_gauge and point.start_time:
-            # Backends reject a point that ends before it starts, as when the clock is set back.
-            added.start_time_unix_nano = min(point.start_time, point.time)
-        _fill_point(added, point)
-
-
-def _fill_point(message: Any, point: Point) -> None:
-    add_attributes(message, point.attributes)
-    for exemplar in point.exemplars:
-        added = message.exemplars.add(
-            time_unix_nano=exemplar.time,
-            trace_id=exemplar.trace_id.to_bytes(16),
-            span_id=exemplar.span_id.to_bytes(8),
-        )
-        _set_number(added, exemplar.value)
-        if point.attributes:
-            add_attributes(added, exemplar.attributes, "filtered_attributes")
-    if isinstance(point, StalenessMarker):
-        message.flags = metrics_pb2.DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK
-    elif isinstance(point, NumberPoint):
-        _set_number(message, point.value)
+    points = [_point(point, is_gauge=is_gauge) for point in metric.points]
+    temporality = varint_field(2, _TEMPORALITIES[metric.temporality])
+    if is_gauge:
+        data = message(5, *points) if points else b""
+    elif metric.instrument in {"counter", "sum"}:
+        data = message(7, *points, temporality, varint_field(3, int(metric.monotonic)))
     else:
-        _fill_distribution(message, point)
+        data = message(10 if metric.definition.exponential else 9, *points, temporality)
+    return message(2, metric_identity(metric.definition), data)
 
 
-def _set_number(message: Any, value: float) -> None:
-    if isinstance(value, int) and -_INT64_LIMIT <= value < _INT64_LIMIT:
-        message.as_int = int(value)
-    else:
-        message.as_double = float(value)
-
-
-def _fill_distribution(message: Any, point: HistogramPoint | ExponentialPoint) -> None:
-    message.count, message.sum = point.count, point.sum
-    # Some sources don't track the minimum and maximum.
-    if isfinite(point.min):
-        message.min = point.min
-    if isfinite(point.max):
-        message.max = point.max
+def _point(point: Point, *, is_gauge: bool) -> bytes:
+    # Backends reject a point that ends before it starts, as when the clock is set back.
+    start = 0 if is_gauge else min(point.start_time or 0, point.time)
+    times = fixed64_field(2, start) + fixed64_field(3, point.time)
     if isinstance(point, HistogramPoint):
-        message.explicit_bounds.extend(point.bounds)
-        message.bucket_counts.extend(point.counts)
-        if point.bounds and point.bounds[0] < 0:
-            message.ClearField("sum")  # it can decrease, which backends would treat as a reset
-    else:
-        message.scale, message.zero_count = point.scale, point.zero_count
-        # The SDK represents an empty range as one empty bucket.
-        message.positive.offset = point.offset if point.counts else 0
-        message.positive.bucket_counts.extend(point.counts or [0])
-        message.negative.bucket_counts.append(0)
+        return message(1, times, *_histogram_fields(point))
+    if isinstance(point, ExponentialPoint):
+        return message(1, _attributes(1, point.attributes), times, *_exponential_fields(point))
+    return message(1, times, *_number_fields(point))
+
+
+def _number_fields(point: NumberPoint) -> tuple[bytes, ...]:
+    rest = _exemplars(5, point), _attributes(7, point.attributes)
+    if isinstance(point, StalenessMarker):
+        return *rest, varint_field(8, _FLAG_NO_RECORDED_VALUE)
+    return _number(point.value, double_field=4), *rest
+
+
+def _histogram_fields(point: HistogramPoint) -> tuple[bytes, ...]:
+    # The sum of negative values can decrease, which backends would treat as a reset.
+    has_sum = not (point.bounds and point.bounds[0] < 0)
+    return (
+        fixed64_field(4, point.count),
+        _double(5, point.sum) if has_sum else b"",
+        _packed(6, "Q", point.counts),
+        _packed(7, "d", point.bounds),
+        _exemplars(8, point),
+        _attributes(9, point.attributes),
+        _extreme(11, point.min),
+        _extreme(12, point.max),
+    )
+
+
+def _exponential_fields(point: ExponentialPoint) -> tuple[bytes, ...]:
+    return (
+        fixed64_field(4, point.count),
+        _double(5, point.sum),
+        _signed(6, point.scale),
+        fixed64_field(7, point.zero_count),
+        _buckets(8, point.offset, point.counts),
+        _buckets(9, 0, ()),
+        _exemplars(11, point),
+        _extreme(12, point.min),
+        _extreme(13, point.max),
+    )
+
+
+def _buckets(number: int, offset: int, counts: Sequence[int]) -> bytes:
+    # The SDK represents an empty range as one empty bucket.
+    encoded = message(2, *map(varint, counts or [0]))
+    return message(number, _signed(1, offset if counts else 0), encoded)
+
+
+def _exemplars(number: int, point: Point) -> bytes:
+    return b"".join(
+        message(
+            number,
+            fixed64_field(2, exemplar.time),
+            _number(exemplar.value, double_field=3),
+            message(4, exemplar.span_id.to_bytes(8)),
+            message(5, exemplar.trace_id.to_bytes(16)),
+            _attributes(7, exemplar.attributes) if point.attributes else b"",
+        )
+        for exemplar in point.exemplars
+    )
+
+
+def _attributes(number: int, attributes: Mapping[str, Any]) -> bytes:
+    return attribute_fields(number, {str(key): attributes[key] for key in attributes})
+
+
+def _number(value: float, *, double_field: int) -> bytes:
+    if isinstance(value, int) and -_INT64_LIMIT <= value < _INT64_LIMIT:
+        return struct.pack("<Bq", 6 << 3 | 1, value)  # `as_int`, of a point or an exemplar
+    return _double(double_field, value)
+
+
+def _double(number: int, value: float) -> bytes:
+    return struct.pack("<Bd", number << 3 | 1, value)
+
+
+def _extreme(number: int, value: float) -> bytes:
+    return _double(number, value) if isfinite(value) else b""  # some sources don't track it
+
+
+def _signed(number: int, value: int) -> bytes:
+    """Encode a `sint32`, which uses ZigZag encoding."""
+    return varint_field(number, 2 * value if value >= 0 else -2 * value - 1)
+
+
+def _packed(number: int, code: str, values: Sequence[float]) -> bytes:
+    return message(number, struct.pack(f"<{len(values)}{code}", *values)) if values else b""

@@ -18,7 +18,8 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import Event, ReadableSpan
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
-from heliograph.otel.delivery.protobuf import FLAG_IS_REMOTE, REQUESTS
+from heliograph.otel.delivery.otlp_messages import REQUESTS
+from heliograph.otel.delivery.protobuf import FLAG_IS_REMOTE
 from heliograph.otel.recording.recorded_span import with_dropped_count
 from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord, SeverityNumber
 

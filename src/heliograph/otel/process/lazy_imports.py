@@ -3,8 +3,8 @@
 
 `configure` only checks that the HTTP client is installed, because `gunicorn -k gevent --preload`
 applies gevent's patches afterward. If urllib3 were already imported, every worker would print a
-warning, and the application's own HTTPS requests would raise `RecursionError`. The encoders are
-imported in the same way, so that `otel.instrument` works without protobuf.
+warning, and the application's own HTTPS requests would raise `RecursionError`. protobuf is
+imported in the same way, because most processes never receive a response that needs it.
 """
 
 from __future__ import annotations
