@@ -9,8 +9,10 @@ from pathlib import Path
 import pytest
 
 from heliograph import catalog
+from heliograph._core.policy import record
 from heliograph.catalog.document_cache import read_cached, write_cache
 from heliograph.catalog.find import _read_installed_file, builtin_folder
+from heliograph.catalog.policy import register
 from tests.support.processes import run_python
 
 NAMES = sorted(path.stem for path in builtin_folder().glob("*.yaml"))
@@ -33,6 +35,18 @@ def test_cached_document_equals_the_loaded_one_in_any_directory(
     file = elsewhere / f"{name}.yaml"
 
     assert read_cached(file) == catalog.load_document(file)
+
+
+def test_edited_copy_of_a_cached_catalog_declares_its_own_sensitive_fields(depot):
+    register([read_cached(depot / "depot.yaml")])
+    assert "depot.sent" in record.policy.events
+    assert not record.policy.hidden_metadata("depot.sent")
+    common = depot / "common.yaml"
+    common.write_text(common.read_text().replace("Order", "Order, sensitivity: sensitive"))
+
+    register([catalog.load_document(depot / "depot.yaml")])
+
+    assert record.policy.hidden_metadata("depot.sent") == {"order"}
 
 
 def test_builtin_catalog_is_read_from_the_cache(
