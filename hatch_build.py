@@ -16,6 +16,7 @@ class CheckedCatalogs(BuildHookInterface[Any]):
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:  # noqa: ARG002 - an override
         """Write the cache before the wheel is built."""
         sys.path.insert(0, str(Path(self.root, "src")))
+        from heliograph.catalog import load_document
         from heliograph.catalog.document_cache import write_cache
 
-        write_cache(Path(self.root, "catalogs"))
+        write_cache(Path(self.root, "catalogs"), load_document)

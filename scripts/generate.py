@@ -13,6 +13,7 @@ from pathlib import Path
 
 from heliograph import catalog
 from heliograph.apps import gateway
+from heliograph.catalog import load_document
 from heliograph.catalog.document_cache import write_cache
 from heliograph.catalog.outputs import markdown, vmui
 from heliograph.modboss import profiles
@@ -46,6 +47,6 @@ def write_files() -> None:
 
 
 if __name__ == "__main__":
-    write_cache(Path("catalogs"))
+    write_cache(Path("catalogs"), load_document)
     if sys.argv[1:] != ["catalog-cache"]:
         write_files()

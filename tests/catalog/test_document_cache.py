@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -12,6 +13,7 @@ from heliograph import catalog
 from heliograph._core.policy import record
 from heliograph.catalog.document_cache import read_cached, write_cache
 from heliograph.catalog.find import _read_installed_file, builtin_folder
+from heliograph.catalog.loading import loader
 from heliograph.catalog.policy import register
 from tests.support.processes import run_python
 
@@ -22,7 +24,7 @@ NAMES = sorted(path.stem for path in builtin_folder().glob("*.yaml"))
 def directory(tmp_path: Path) -> Path:
     for name in NAMES:
         shutil.copy(builtin_folder() / f"{name}.yaml", tmp_path)
-    write_cache(tmp_path)
+    write_cache(tmp_path, catalog.load_document)
     return tmp_path
 
 
@@ -68,7 +70,7 @@ def depot(tmp_path: Path) -> Path:
         "catalog: depot\nversion: 1.0.0\nbrief: X\nfields: {from: common.yaml}\n"
         "events: {depot.sent: {brief: X, metadata: [order]}}\n"
     )
-    write_cache(tmp_path)
+    write_cache(tmp_path, catalog.load_document)
     return tmp_path
 
 
@@ -100,6 +102,18 @@ def test_catalog_loads_without_a_cache(directory: Path) -> None:
     (directory / "hw.pickle").unlink()
 
     assert read_cached(directory / "hw.yaml") is None
+
+
+@pytest.mark.parametrize("is_built_in", [True, False])
+def test_imported_catalog_is_only_read_from_the_cache_if_built_in(depot, monkeypatch, is_built_in):
+    expected = catalog.load_document(depot / "depot.yaml")
+    read = Mock(wraps=loader.read)
+    monkeypatch.setattr(loader, "read", read)
+    if is_built_in:
+        monkeypatch.setattr(loader, "builtin_folder", lambda: depot)
+
+    assert catalog.load_document(depot / "depot.yaml") == expected
+    assert read.call_count == (1 if is_built_in else 2)
 
 
 def test_dir_lists_lazy_names_and_unknown_names_raise() -> None:

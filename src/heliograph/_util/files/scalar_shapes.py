@@ -17,6 +17,7 @@ from typing import Any, Final
 
 from heliograph._util.files.problems import FileProblems, Where, did_you_mean, shorten
 from heliograph._util.files.yaml_tree import Items, Node, Scalar, Table, plain
+from heliograph._util.lazy_patterns import lazy_pattern
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +75,7 @@ def _plain(value: Any) -> Any:
     return value
 
 
-_WORD_BOUNDARY: Final = re.compile(r"[- ]+|(?<=[a-z0-9])(?=[A-Z])")
+_WORD_BOUNDARY: Final = lazy_pattern(r"[- ]+|(?<=[a-z0-9])(?=[A-Z])")
 
 NOWHERE: Final = Where("", 0, 0, "")
 INVALID: Final = ValidatedValue(None, NOWHERE)

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import math
 import os
-import re
 from dataclasses import dataclass, field
 from typing import Any, Final, NoReturn, TypeAlias
 
@@ -25,12 +24,13 @@ from heliograph._util.files.problems import (
     shorten,
 )
 from heliograph._util.files.reading_and_writing import MAX_DEPTH, decoded, read_bytes
+from heliograph._util.lazy_patterns import lazy_pattern
 
 MAX_NODES: Final = 200_000
 """Maximum number of nodes after alias expansion. A typical catalog of 4 MiB has fewer."""
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, repr=False, eq=False)
 class Scalar:
     """A leaf node with its resolved value and its source text."""
 
@@ -42,7 +42,7 @@ class Scalar:
     height: int = 1
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, repr=False, eq=False)
 class Items:
     """A sequence."""
 
@@ -53,7 +53,7 @@ class Items:
     height: int = 1
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, repr=False, eq=False)
 class Member:
     """A key of a mapping, with its position and value."""
 
@@ -63,7 +63,7 @@ class Member:
     node: Node
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, repr=False, eq=False)
 class Table:
     """A mapping in file order. For a duplicate key, the first value is kept."""
 
@@ -180,7 +180,7 @@ def _decode(raw: bytes, file: str, problems: FileProblems) -> str:
 
 # The characters that YAML forbids. They are checked before parsing, because PyYAML's C and Python
 # parsers report them differently. A negated class would be far slower to compile.
-_UNPRINTABLE: Final = re.compile(
+_UNPRINTABLE: Final = lazy_pattern(
     "[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x84\x86-\x9f\ud800-\udfff\ufeff\ufffe\uffff]"
 )
 
@@ -204,11 +204,11 @@ _BOOLS: Final = {
     word: word[0] in "tT" for word in ("true", "True", "TRUE", "false", "False", "FALSE")
 }
 # Converting an integer takes quadratic time, so decimals of more than 40 digits become floats.
-_INT: Final = re.compile(r"[-+]?[0-9]{1,40}")
-_OCTAL: Final = re.compile(r"0o[0-7]{1,40}")
-_HEX: Final = re.compile(r"0x[0-9a-fA-F]{1,40}")
-_FLOAT: Final = re.compile(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
-_INFINITY: Final = re.compile(r"[-+]?\.(inf|Inf|INF)")
+_INT: Final = lazy_pattern(r"[-+]?[0-9]{1,40}")
+_OCTAL: Final = lazy_pattern(r"0o[0-7]{1,40}")
+_HEX: Final = lazy_pattern(r"0x[0-9a-fA-F]{1,40}")
+_FLOAT: Final = lazy_pattern(r"[-+]?(\.[0-9]+|[0-9]+(\.[0-9]*)?)([eE][-+]?[0-9]+)?")
+_INFINITY: Final = lazy_pattern(r"[-+]?\.(inf|Inf|INF)")
 _NAN: Final = frozenset({".nan", ".NaN", ".NAN"})
 
 
@@ -374,7 +374,7 @@ class _TreeBuilder:
         self.problems.stop(message, Where(self.file, line, column, ""), fix)
 
 
-@dataclass(slots=True, eq=False)
+@dataclass(slots=True, repr=False, eq=False)
 class _OpenCollection:
     """A sequence or mapping that is still being parsed."""
 
@@ -405,14 +405,14 @@ def _position(file: str, before: str) -> Where:
     return Where(file, before.count("\n") + 1, len(before) - line_start + 1, "")
 
 
-_LINE_END: Final = re.compile("\r\n|[\r\n\x85\u2028\u2029]")  # PyYAML's line breaks
-_KEY_SEPARATOR: Final = re.compile(r":(\s|$)")
-_EXPECTED_ENTRY: Final = re.compile("expected (key|<block end>|'-' indicator)")
+_LINE_END: Final = lazy_pattern("\r\n|[\r\n\x85\u2028\u2029]")  # PyYAML's line breaks
+_KEY_SEPARATOR: Final = lazy_pattern(r":(\s|$)")
+_EXPECTED_ENTRY: Final = lazy_pattern("expected (key|<block end>|'-' indicator)")
 # A no-break space in the indentation, or after a list's dash or the first key's colon.
-_MISPLACED_NO_BREAK_SPACE: Final = re.compile(r" *(- *)?([\w.-]+:)?\xa0")
+_MISPLACED_NO_BREAK_SPACE: Final = lazy_pattern(r" *(- *)?([\w.-]+:)?\xa0")
 # An unquoted string within braces or brackets, up to where the parser stops reading it.
-_FLOW_SCALAR_START: Final = re.compile(r"""(?:^|[\[{,]|:\s)\s*(\w[^\[\]{},:"']*)$""")
-_BRACKETED: Final = re.compile(r"\[[^\[\]]*\]|\{[^{}]*\}")
+_FLOW_SCALAR_START: Final = lazy_pattern(r"""(?:^|[\[{,]|:\s)\s*(\w[^\[\]{},:"']*)$""")
+_BRACKETED: Final = lazy_pattern(r"\[[^\[\]]*\]|\{[^{}]*\}")
 _QUOTE_FIX: Final = "quote the whole string"
 _KEY_VALUE_FIX: Final = "write 'key: value', with a space after the colon"
 
