@@ -18,10 +18,11 @@ from typing import Any, Final
 from heliograph._util.files.problems import FileProblems, Where, did_you_mean, shorten
 from heliograph._util.files.yaml_tree import Items, Node, Scalar, Table, plain
 from heliograph._util.lazy_patterns import lazy_pattern
+from heliograph._util.value_objects import ValueObject, frozen
 
 
-@dataclass(frozen=True, slots=True)
-class ValidatedValue:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class ValidatedValue(ValueObject):
     """A validated value and its location."""
 
     value: Any
@@ -30,8 +31,8 @@ class ValidatedValue:
     """The source text of a scalar, such as `01` for the value 1."""
 
 
-@dataclass(frozen=True, slots=True)
-class ValidatedMapping:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class ValidatedMapping(ValueObject):
     """A validated mapping, which holds the values of its valid keys in file order."""
 
     where: Where
@@ -99,7 +100,7 @@ def _describe_node(node: Node) -> str:
     return "a list" if isinstance(node, Items) else "a mapping"
 
 
-class Shape(ABC):
+class Shape(ValueObject, ABC):
     """The schema of a value."""
 
     __slots__ = ()
@@ -125,7 +126,7 @@ def report_mismatch(
     return INVALID
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Text(Shape):
     """A non-empty string, optionally restricted by a pattern."""
 
@@ -190,7 +191,7 @@ class Text(Shape):
         return self._fix()
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Choice(Shape):
     """One of a fixed set of strings."""
 
@@ -214,7 +215,7 @@ class Choice(Shape):
         return ", ".join(f"`{option}`" for option in self.options)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Flag(Shape):
     """A boolean."""
 
@@ -230,7 +231,7 @@ class Flag(Shape):
         return "true or false"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Number(Shape):
     """A number with optional exclusive bounds."""
 
@@ -270,7 +271,7 @@ class Number(Shape):
         return "a finite number" if self.finite else "a number"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Integer(Shape):
     """An integer with inclusive bounds."""
 
@@ -290,7 +291,7 @@ class Integer(Shape):
         return f"an integer from {self.minimum} to {self.maximum}"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ScalarValue(Shape):
     """Any string, number or boolean."""
 
@@ -308,7 +309,7 @@ class ScalarValue(Shape):
         return "a value"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Anything(Shape):
     """Any YAML value, returned as dicts, lists and scalars."""
 

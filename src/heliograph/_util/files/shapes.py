@@ -11,7 +11,7 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from typing import Any
 
 from heliograph._util.files.problems import (
@@ -41,9 +41,10 @@ from heliograph._util.files.yaml_tree import (
     plain,
     read,
 )
+from heliograph._util.value_objects import ValueObject, frozen
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ListOf(Shape):
     """A list with an optional minimum or exact length."""
 
@@ -86,7 +87,7 @@ class ListOf(Shape):
         return f"[{self.item.describe()}, ...]"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Either(Shape):
     """A union that uses `second` for nodes of type `kind`, and `first` for all others."""
 
@@ -105,7 +106,7 @@ class Either(Shape):
         return f"{self.first.describe()}, or {self.second.describe()}"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class MapOf(Shape):
     """A mapping from user-defined names to values of one shape."""
 
@@ -176,8 +177,8 @@ class MapOf(Shape):
         return f"{{{self.name.name}: {self.value.describe()}, ...}}"
 
 
-@dataclass(frozen=True, slots=True)
-class Key:
+@frozen
+class Key(ValueObject):
     """A key of a `Record`."""
 
     name: str
@@ -205,7 +206,7 @@ class Key:
         return self.default if isinstance(self.default, str) else f"{self.default:g}"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Record(Shape):
     """A mapping with a fixed set of keys."""
 

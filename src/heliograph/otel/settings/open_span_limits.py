@@ -3,12 +3,10 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-
-from heliograph._util.value_objects import ValueObject
+from heliograph._util.value_objects import ValueObject, frozen
 
 
-@dataclass(frozen=True, slots=True, repr=False, eq=False)
+@frozen
 class OpenSpanLimits(ValueObject):
     """Limits for spans that have started but not ended.
 
