@@ -18,6 +18,7 @@ from google.protobuf import json_format
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceResponse
 
 from heliograph import Telemetry
+from heliograph.apps import buffer_export
 from heliograph.apps.buffer_export import COLUMNS, rows
 from heliograph.cli import ExitCode
 from heliograph.cli.buffer import _format_size
@@ -480,3 +481,14 @@ def test_show_points_to_the_buffer_of_a_second_bridge(run_cli, workdir):
     (workdir / "spool" / "bridge-2").mkdir(parents=True)
 
     assert "bridge-2" in run_cli("buffer", "spool").stderr
+
+
+@pytest.mark.parametrize("point", [{"count": 2}, {"count": 2, "sum": 0.0}])
+def test_histogram_row_only_has_a_value_if_the_sum_is_known(point):
+    metric = {"name": "plant.drift", "histogram": {"data_points": [point]}}
+    resource = {"scope_metrics": [{"metrics": [metric]}]}
+    request = REQUEST_TYPES["metrics"](resource_metrics=[resource])
+
+    (row,) = buffer_export.rows("metrics", request.SerializeToString())
+
+    assert row.values[buffer_export.COLUMNS["metrics"].index("value")] == point.get("sum")
