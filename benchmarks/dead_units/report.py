@@ -16,18 +16,18 @@ These figures come from a separate run of `python -m benchmarks.dead_units`. It 
 so they don't include CPU time. `--only gateway --dead 8 --over tcp` runs a single case.
 
 Ten units share a line, with the default timeout of 3 s. Each is polled every second, with two
-requests of 30 ms. Some units then switch off together. **Dusk** is the next five minutes, and
-**night** is the ten minutes after that. Requests are counted at the simulated units, and RTU runs
+requests of 30 ms. Some units then switch off together. The periods in the column headings
+are counted from that moment. Requests are counted at the simulated units, and RTU runs
 on a pseudo-terminal. Every case except "library" runs a gateway. Cells are {transports}.
 """
 POLLS = """\
 ### Polls
 
 The percentages are the share of their scheduled polls that the healthy units get, and the threshold
-is the minimum at night. A proxy client waits 5 s between reads. After the night, the dead units
+is the minimum for 5-15 min. A proxy client waits 5 s between reads. After 15 min, the dead units
 return together, and the table shows how long the last one waits for a poll and for its safe value.
 That is a single sample, which depends on when each unit was last tried, so the table also shows the
-night's longest gap between two requests to a dead unit.
+longest gap between two requests to a dead unit during 5-15 min.
 """
 WRITES = """\
 ### Writes to healthy units
@@ -41,15 +41,15 @@ send requests to the dead units, because only polls let a write pass.
 
 # The heading of each column, with its attribute of `Result` and its unit.
 POLL_COLUMNS = {
-    "at night": ("night_polls", "%"),
-    "at dusk": ("dusk_polls", "%"),
+    "5-15 min": ("night_polls", "%"),
+    "0-5 min": ("dusk_polls", "%"),
     "longest gap between tries": ("try_gap_s", "s"),
     "polled again after": ("return_s", "s"),
     "`safe` after": ("safe_return_s", "s"),
 }
 WRITE_COLUMNS = {
-    "slowest write at night": ("night_write_s", "s"),
-    "at dusk": ("dusk_write_s", "s"),
+    "slowest write, 5-15 min": ("night_write_s", "s"),
+    "0-5 min": ("dusk_write_s", "s"),
     "lost writes": ("lost_writes", ""),
     "longest watchdog gap": ("watchdog_gap_s", "s"),
     "`safe` late by": ("safe_delay_s", "s"),
