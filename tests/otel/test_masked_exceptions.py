@@ -348,6 +348,8 @@ error = ThreadPoolExecutor().submit(look_up).exception()
 log.error(error)
 log.error("failed: %r", error)
 log.error("failed: %s", [None, error])
+log.error("failed: %s", [("job", error)])
+log.error("failed: %s", heliograph.Error(error))
 log.error("failed", extra=dict(error=error))
 log.error(dict(event="failed", error=error))
 if {has_queue}:
@@ -356,7 +358,7 @@ if {has_queue}:
 """
     run_script(SCRIPT + script, export_to=collector)
 
-    assert ["***" in str(log) for log in logged(collector)] == [True] * 6
+    assert ["***" in str(log) for log in logged(collector)] == [True] * 8
     assert PATIENT not in str(collector.batches)
 
 

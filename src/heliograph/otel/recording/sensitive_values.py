@@ -30,7 +30,7 @@ _MAX_EXCEPTIONS: Final = 10_000
 _MAX_CHARACTERS: Final = 4096  # of one exception's values; beyond that, all its lines are masked
 _MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, only frames remain
 _LIMITS: Final = Limits(items=1024, text=_MAX_CHARACTERS + 1)
-_MAX_LOGGED_DEPTH: Final = 2  # reaches the items of a list in a record's arguments
+_MAX_LOGGED_DEPTH: Final = 3  # reaches into a list of pairs in a record's arguments
 _IN_EVERY_LINE: Final = ""
 # Masking a shorter value would reveal it, as in `not *** valid grade`, so its whole line is masked.
 _MIN_VALUE_LENGTH: Final = 6
@@ -89,6 +89,8 @@ def _find_exceptions(values: Iterable[Any], depth: int) -> Iterator[BaseExceptio
         kind = type(value)
         if issubclass(kind, BaseException):
             yield value
+        elif kind is Error:
+            yield from _find_exceptions([value.reason], depth)
         elif depth and kind in (dict, list, tuple):
             yield from _find_exceptions([*value.values()] if kind is dict else value, depth - 1)
 
