@@ -76,6 +76,21 @@ assert "google.protobuf" not in sys.modules
     assert {received.signal for received in collector.received} == {"traces", "metrics", "logs"}
 
 
+@posix_only
+def test_disk_buffer_does_not_import_protobuf(collector, tmp_path):
+    script = """
+emit("job.run")
+assert bridge.flush(20)
+assert "google.protobuf" not in sys.modules
+"""
+    configure = CONFIGURE.replace("configure(", "configure(disk_buffer=sys.argv[1], ")
+    collector.choose_response = lambda _signal, _request: Response(body=b"")
+
+    run_script(configure + script, str(tmp_path / "buffer"), export_to=collector)
+
+    assert span_names(collector) == ["job.run"]
+
+
 @pytest.mark.parametrize("auto_instrument", ["false", "true"])
 def test_configure_imports_neither_the_http_client_nor_protobuf(
     collector, auto_instrument: str
