@@ -16,6 +16,7 @@ import re
 import zlib
 from collections import Counter
 from collections.abc import Callable
+from functools import lru_cache
 from itertools import repeat
 from math import inf, isfinite
 from struct import Struct
@@ -181,6 +182,8 @@ def decode_forward(data: bytes, start: int = 0, end: int | None = None) -> tuple
         if data[after] == BINARY:
             pos = after + 5 + _u32(data, after + 1)[0]
             message: Term = data[after + 5 : pos]
+        elif (call := _CALL.match(data, after, end)) and end - start <= DEFAULT_LIMITS.elements:
+            message, pos = _read_call(data, call, end - start)
         else:
             message, pos = _read(data, after, end - start, level=1)
     except (IndexError, StructError):
@@ -192,6 +195,41 @@ def decode_forward(data: bytes, start: int = 0, end: int | None = None) -> tuple
     if pos != end:
         raise _length_error(pos - start, end - start)
     return name, message
+
+
+def _read_call(data: bytes, head: re.Match[bytes], size: int) -> Decoded:
+    """Read `{'$gen_call', {Caller, Tag}, Request}`, of which `head` extends up to the tag."""
+    try:
+        caller = _decode_caller(head[1])
+    except DecodeError:  # the pattern doesn't check the lengths, so it may have been misled
+        return _read(data, head.start(), size, level=1)
+    tag, pos = _read(data, head.end(), size, level=3)
+    request, pos = _read(data, pos, size, level=2)
+    return (_GEN_CALL, (caller, tag), request), pos
+
+
+@lru_cache(maxsize=4096)  # a node reuses the reply addresses of its requests
+def _decode_caller(encoded: bytes) -> Term:
+    return decode(bytes([VERSION]) + encoded)
+
+
+def decode_forward_to_pid(data: bytes, start: int, end: int) -> tuple[str, Term] | None:
+    """Decode `{forward_message, {encoded_pid, "<0.1.0>"}, Message}` to `0.1.0` and the message.
+
+    This is the fast path for replies. It returns None for other terms, and leaves those that are
+    malformed or may exceed a limit to `decode`.
+    """
+    match = _FORWARD_TO_PID.match(data, start, end)
+    if match is None or end - start > DEFAULT_LIMITS.elements:
+        return None
+    try:
+        message, pos = _read(data, match.end(), end - start, level=1)
+    except (DecodeError, IndexError, RecursionError, StructError):
+        return None
+    length, pid = match.groups()
+    if pos != end or ord(length) != len(pid):
+        return None
+    return pid[1:-1].decode(), message
 
 
 def _length_error(pos: int, end: int) -> DecodeError:
@@ -599,5 +637,13 @@ def _read(
 
 _FORWARD: Final = b"\x83h\x03w\x0fforward_message"
 _FORWARD_LATIN: Final = b"\x83h\x03d\x00\x0fforward_message"
+_GEN_CALL: Final = Atom("$gen_call")
+# The group is a caller such as `['a@host'|<<"#Pid<0.1.0>">>]`.
+_CALL: Final = re.compile(
+    rb"h\x03w\x09\$gen_callh\x02(l\0\0\0\x01w.[ -~]{1,255}m\0\0\0.#Pid<[\d.]{5,32}>)", re.DOTALL
+)
+_FORWARD_TO_PID: Final = re.compile(
+    _FORWARD + rb"h\x02w\x0bencoded_pidk\x00(.)(<\d{1,10}\.\d{1,10}\.\d{1,10}>)", re.DOTALL
+)
 _FORWARD_LENGTH: Final = len(_FORWARD)
 _FORWARD_LATIN_LENGTH: Final = len(_FORWARD_LATIN)
