@@ -269,10 +269,11 @@ def import_results(effort: Effort) -> Iterator[str]:
 def format_comparison(
     case: str, first: str, first_ns: Sequence[float], second: str, second_ns: Sequence[float]
 ) -> str:
-    """Format both sides' medians, and the median and interquartile range of their ratios."""
+    """Format both sides' times, their ratio and its interquartile range."""
     row = compared(case, first_ns, second, second_ns, threshold=0)
-    _, first_median, _, second_median, ratio, *_ = amounts(row)
-    text = f"{case}: {first} {first_median}, {second} {second_median}; ratio {ratio}"
+    cells = amounts(row)
+    text = f"{case}: {first} {cells['heliograph']}, {second} {cells['its result']}"
+    text += f"; ratio {cells['ratio']}"
     if row.middle is not None:
         text += f" (IQR {' to '.join(map(rounded, row.middle))})"
     return text
