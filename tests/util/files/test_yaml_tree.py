@@ -307,7 +307,8 @@ def test_alias_bomb_is_rejected_without_expanding_it() -> None:
 def test_million_nested_brackets_stop_at_the_depth_limit() -> None:
     [problem] = problems_of("a: " + "[" * 1_000_000)
 
-    assert problem == "a.yaml:1:67: nested deeper than 64 levels; flatten it"
+    # A recent libyaml reaches its own limit while it looks ahead, before the first event.
+    assert "deeper than 64 levels" in problem or "maximum nesting depth" in problem
 
 
 @pytest.mark.slow
