@@ -82,5 +82,5 @@ HEADLINES = (
         f"{_GATEWAY}: CPU (% of one core)",
         "hand-written poller (pymodbus + OpenTelemetry SDK)",
     ),
-    Headline("That gateway's peak memory", f"{_GATEWAY}: peak memory (RSS)", None),
+    Headline("Its peak memory in a 30-second run", f"{_GATEWAY}: peak memory (RSS)", None),
 )

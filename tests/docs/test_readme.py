@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import re
 
+import pytest
+
 from tests.support.processes import REPOSITORY
 
 NANOSECONDS_PER_UNIT = {"ns": 1, "µs": 1e3, "ms": 1e6, "s": 1e9}
@@ -17,9 +19,10 @@ def test_each_ratio_is_the_quotient_of_the_times_in_its_row() -> None:
 
     assert rows
     for row in rows:
-        case, ours, baseline, ratio = row.split("|")
-        quotient = parse_nanoseconds(ours) / parse_nanoseconds(baseline)
-        assert ratio.strip(" *") == f"{quotient:.2f}", case
+        case, ours, _baseline, theirs, ratio = row.split("|")
+        quotient = parse_nanoseconds(ours) / parse_nanoseconds(theirs)
+        # Each of the three figures is rounded to three significant digits.
+        assert float(ratio.strip(" *")) == pytest.approx(quotient, rel=0.015), case
 
 
 def parse_nanoseconds(cell: str) -> float:
