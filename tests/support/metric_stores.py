@@ -63,6 +63,9 @@ class MetricStore:
         self.name = name
         self.url = url
         self.start_s = (int(time.time()) // 3600 - 2) * 3600
+        # At exactly midnight UTC, VictoriaMetrics doesn't find a series that starts at that time.
+        if self.start_s % 86400 == 0:
+            self.start_s -= 2 * 3600
 
     def _post(self, path, body=None):
         request = urllib.request.Request(self.url + path, body)
