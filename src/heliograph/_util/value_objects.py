@@ -89,7 +89,7 @@ def _create_initializer(cls: type[ValueObject]) -> Callable[..., None]:
     specs = fields(cls)
     setters = [getattr(cls, spec.name).__set__ for spec in specs]
     names = {spec.name for spec in specs}
-    required = {spec.name for spec in specs if _default(spec) is MISSING}
+    required = {spec.name for spec in specs if spec.default is spec.default_factory is MISSING}
     positional = [spec.name for spec in specs if not spec.kw_only]
     # The arguments of most calls are all fields in order, as when a catalog is unpickled.
     complete_count = len(specs) if len(positional) == len(specs) else -1
