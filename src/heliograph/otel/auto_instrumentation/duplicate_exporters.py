@@ -66,7 +66,7 @@ def _has_headers_of(exporter: Any, destination: Destination) -> bool:
         headers = exporter._headers if hasattr(exporter, "_headers") else exporter._client._headers
         pairs = {(name.lower(), value) for name, value in dict(headers).items()}
         return all(name in _TRANSPORT_HEADERS for name, _ in pairs ^ destination.headers.items())
-    return False  # type: ignore[unreachable] # `guarded` suppresses errors
+    return False  # type: ignore[unreachable, unused-ignore] # `guarded` suppresses errors
 
 
 def _wraps_exporter_to(exporter: object, endpoint: str) -> bool:
