@@ -8,13 +8,12 @@ import sys
 from collections.abc import Iterator
 from inspect import signature
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from pymodbus.client import AsyncModbusTcpClient, ModbusTcpClient
 from pymodbus.exceptions import ConnectionException, ModbusIOException
-from pymodbus.pdu import ExceptionResponse
-from pymodbus.pdu.register_message import WriteSingleRegisterRequest
 from pymodbus.server import ModbusTcpServer
 from pymodbus.server.requesthandler import ServerRequestHandler
 from pymodbus.simulator import DataType, SimData, SimDevice
@@ -28,6 +27,7 @@ from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.support.ports import free_port
 from tests.support.processes import BIN, run_python
+from tests.support.pymodbus_versions import build_register_write
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time
 
@@ -212,7 +212,7 @@ def test_simulator_emits_events_only_if_enabled(over: Any) -> None:
 
 @pytest.mark.usefixtures("instrumented")
 def test_keyword_request_without_a_response_is_reported(server: VirtualServer) -> None:
-    request = WriteSingleRegisterRequest(address=10, registers=[21], dev_id=1)
+    request = build_register_write(10, 21)
     with ModbusTcpClient("127.0.0.1", port=server.port) as client, capture(*REQUESTS) as events:
         client.execute(True, request=request)
     assert events[-1].metadata["result"] == Ok(None)
@@ -220,7 +220,7 @@ def test_keyword_request_without_a_response_is_reported(server: VirtualServer) -
 
 def test_error_values_of_older_pymodbus_versions_are_reported() -> None:
     assert fault_of(b"Broadcast write sent - no response expected", "") is None
-    assert fault_of(ExceptionResponse(0xFF), "") is None
+    assert fault_of(SimpleNamespace(function_code=0xFF), "") is None
     lost = ModbusIOException(str(ConnectionException("Connection unexpectedly closed")))
     assert type(fault_of(lost, "")).__name__ == "LinkLostError"
 

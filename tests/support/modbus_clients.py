@@ -22,6 +22,7 @@ import pymodbus.client
 from pymodbus import FramerType
 
 from heliograph.modboss import Transport
+from heliograph.modboss.engine.attempts import run_without_loop
 from heliograph.modboss.links import pymodbus_client
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
@@ -88,6 +89,30 @@ class _Lockstep:
             return future.result()
 
 
+class _SharedLoop:
+    """Replaces the private event loop that a synchronous network client has since pymodbus 3.17."""
+
+    def __init__(self, lockstep: _Lockstep) -> None:
+        self._lockstep = lockstep
+
+    def run(self, coroutine: Any) -> Any:
+        if not _is_client_thread():  # the test closes the client, which never suspends
+            return run_without_loop(coroutine)
+        return self._lockstep.wait(self._finish(coroutine)).result()
+
+    def stop(self) -> None:
+        """Do nothing, because the loop belongs to the test."""
+
+    async def _finish(self, coroutine: Any) -> asyncio.Task[Any]:
+        task = asyncio.create_task(coroutine)
+        await asyncio.wait([task])
+        return task
+
+
+def _is_client_thread() -> bool:
+    return threading.current_thread().name.startswith("heliograph.pymodbus")
+
+
 @contextmanager
 def _blocking_on_virtual_time(client: Any, lockstep: _Lockstep) -> Iterator[None]:
     """Move a synchronous client's waits to the event loop, because a thread stops the clock."""
@@ -105,13 +130,14 @@ def _blocking_on_virtual_time(client: Any, lockstep: _Lockstep) -> Iterator[None
     real_sleep = time.sleep
 
     def sleep(seconds: float) -> None:
-        if threading.current_thread().name.startswith("heliograph.pymodbus"):
+        if _is_client_thread():
             lockstep.wait(asyncio.sleep(seconds))
         else:
             real_sleep(seconds)
 
     with (
         patch.object(client, "recv", receive_when_readable),
+        patch("pymodbus.client.base._LoopThread", lambda: _SharedLoop(lockstep), create=True),
         patch.object(time, "sleep", sleep),
         patch.object(pymodbus_client, "start_blocking", lockstep.start),
     ):

@@ -214,7 +214,11 @@ def _wrap_execute(execute: Callable[..., Any], *, is_async: bool) -> Callable[..
         if is_async:
             return execute_async(span, self, *args, **options)
         with _request_span(span, self, _find_request(args, options)) as responses:
-            responses.append(execute(self, *args, **options))
+            token = reported.set(True)  # since 3.17, the client may delegate to an async one
+            try:
+                responses.append(execute(self, *args, **options))
+            finally:
+                reported.reset(token)
         return responses[0]
 
     return observed

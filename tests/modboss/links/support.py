@@ -12,13 +12,13 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any, NamedTuple
 
-from pymodbus.framer import FramerAscii, FramerRTU
-from pymodbus.pdu import DecodePDU
+from pymodbus.framer import FramerRTU
 
 from heliograph.modboss import RtuOverTcp, Serial, Tcp, Transport, Udp
 from heliograph.modboss.links import function_codes as fc
 from tests.modboss.support import stream_server
 from tests.support.modbus import tls_server_context, tls_transport
+from tests.support.pymodbus_versions import encode_frame
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 ROUTES = (
@@ -245,8 +245,7 @@ class FakeBusDevice:
             quirks = {"ID 0": 0, "latest ID": self._latest_transaction_id}
             transaction_id = quirks.get(self._id_quirk, request.transaction_id)
             return struct.pack(">HHHB", transaction_id, 0, len(pdu) + 1, request.unit) + pdu
-        framer = FramerRTU if self.framing == "rtu" else FramerAscii
-        return framer(DecodePDU(True)).encode(pdu, request.unit, 0)
+        return encode_frame(self.framing, request.unit, 0, pdu)
 
 
 class StrictBusDevice(FakeBusDevice):

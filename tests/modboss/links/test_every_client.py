@@ -11,7 +11,6 @@ from typing import Any
 
 import pytest
 from pymodbus.exceptions import ModbusIOException
-from pymodbus.pdu import ExceptionResponse
 
 from heliograph.modboss import (
     AsyncDevice,
@@ -31,6 +30,7 @@ from heliograph.modboss import (
 from tests.modboss.links.support import DROP, FakeBusDevice, mbap_frame, raw_server
 from tests.support.modbus import scripted_server
 from tests.support.modbus_clients import CLIENTS, PYMODBUS_CLIENTS, open_client
+from tests.support.pymodbus_versions import hide_retries
 from tests.support.virtual_time import stall_loop, virtual_time
 
 pytestmark = pytest.mark.usefixtures("quiet_pymodbus")
@@ -79,6 +79,16 @@ async def test_late_response_does_not_shift_later_values(
     kind: str, route: str, delay_s: float, retries: int
 ) -> None:
     async with open_unit(kind, FakeBusDevice(route, delay_s, *[0.15] * 50), retries) as unit:
+        await assert_reads_are_correct_and_recover(unit)
+
+
+@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
+@virtual_time
+async def test_unreported_resend_does_not_shift_later_values(
+    kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hide_retries(monkeypatch)
+    async with open_unit(kind, FakeBusDevice("rtu", 1.3, *[0.15] * 50), retries=3) as unit:
         await assert_reads_are_correct_and_recover(unit)
 
 
@@ -393,8 +403,7 @@ async def test_resent_write_that_is_rejected_has_an_unknown_outcome(
 async def test_resend_is_detected_if_pymodbus_does_not_report_it(
     kind: str, lost: list[None], unknown: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    # As before pymodbus 3.10, reading this attribute raises AttributeError.
-    monkeypatch.setattr(ExceptionResponse, "retries", property(fset=lambda *_: None), raising=False)
+    hide_retries(monkeypatch)
     async with open_doser(kind, *lost, "86 03") as (doser, _):
         with pytest.raises(DeviceError) as raised:
             await doser.write({"dose": 1})

@@ -6,13 +6,11 @@ from __future__ import annotations
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
-from pymodbus.framer import FramerAscii, FramerRTU, FramerSocket
-from pymodbus.pdu import DecodePDU
 
 from heliograph.modboss.links.frames import Frame, frames, response_size
 from heliograph.modboss.transports import Framing
+from tests.support.pymodbus_versions import decode_frame, encode_frame
 
-PYMODBUS_FRAMERS = {"mbap": FramerSocket, "rtu": FramerRTU, "ascii": FramerAscii}
 NOISE = {"mbap": b"", "rtu": b"\x00\xff\x01", "ascii": b"\x00:01\xff\r\n:03"}
 
 units = st.integers(1, 247)
@@ -31,13 +29,13 @@ response_pdus = st.one_of(
 def test_frames_match_those_of_pymodbus(
     framing: Framing, unit: int, transaction_id: int, pdu: bytes
 ) -> None:
-    ours, theirs = frames(framing, response_size), PYMODBUS_FRAMERS[framing](DecodePDU(False))
+    ours = frames(framing, response_size)
     expected = Frame(unit, transaction_id if framing == "mbap" else 0, pdu)
 
     encoded = ours.encode(unit, transaction_id, pdu)
 
-    assert encoded == theirs.encode(pdu, unit, transaction_id)
-    assert theirs.decode(encoded) == (len(encoded), *expected)
+    assert encoded == encode_frame(framing, unit, transaction_id, pdu)
+    assert decode_frame(framing, encoded) == (len(encoded), *expected)
     assert ours.decode(encoded, (0, 0)) == (len(encoded), expected)
     noisy = NOISE[framing] + encoded + b"\x00"
     assert ours.decode(noisy, (unit, pdu[0] & 0x7F)) == (len(noisy) - 1, expected)

@@ -36,6 +36,7 @@ from heliograph.modboss import (
 from heliograph.modboss.virtual import Refuse, Reset, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.modboss.links.support import mbap_frame, raw_server
+from tests.support.pymodbus_versions import BEFORE_3_17
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time
 
@@ -200,22 +201,17 @@ async def test_device_rejects_an_async_client_and_client_options() -> None:
         AsyncDevice(Thermostat, client, timeout=1, close_after=5)
 
 
-def test_connection_reset_raises_link_lost(server: VirtualServer, client: ModbusTcpClient) -> None:
-    server.inject(Reset())
-
-    with pytest.raises(LinkLostError):
-        Device(Thermostat, client).read("setpoint")
-
-
-def test_client_recovers_from_a_connection_reset(
-    server: VirtualServer, client: ModbusTcpClient
-) -> None:
+def test_client_recovers_from_a_connection_reset(server: VirtualServer) -> None:
+    # Since 3.17, pymodbus keeps waiting for the response after a reset.
+    error_class = LinkLostError if BEFORE_3_17 else ReplyTimeoutError
+    timeout_s = WAIT_TIMEOUT_S if BEFORE_3_17 else 3
     server.inject(Reset(), times=1)
-    thermostat = Device(Thermostat, client)
-    with pytest.raises(LinkLostError):
-        thermostat.read("setpoint")
+    with ModbusTcpClient("127.0.0.1", port=server.port, timeout=timeout_s, retries=0) as client:
+        thermostat = Device(Thermostat, client)
+        with pytest.raises(error_class):
+            thermostat.read("setpoint")
 
-    assert thermostat.read("hysteresis") == 2
+        assert thermostat.read("hysteresis") == 2
 
 
 @real_time
