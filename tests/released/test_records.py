@@ -72,7 +72,7 @@ REQUIRED_DATA = {
         "samples/standalone-module.tar.gz",
         "examples/shop/events.py",
     ],
-    "1b66c785": [
+    "c9402eab": [
         "samples/disk-buffer.tar.gz",
         "samples/gateway-buffer.tar.gz",
         "samples/gateway-state.tar.gz",
