@@ -161,6 +161,33 @@ with Device(Boiler, Tcp("127.0.0.1", {server.port})) as boiler:
     assert output == "3 0.0\n"
 
 
+@pytest.mark.medium
+def test_process_exits_after_ctrl_c_during_a_pymodbus_request() -> None:
+    output = run_script("""
+import logging, signal, socket
+from pymodbus.client import ModbusTcpClient
+
+logging.disable()
+signal.signal(signal.SIGINT, signal.default_int_handler)
+
+def interrupt_request(connection):
+    connection.recv(1)
+    signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+
+with (
+    socket.create_server(("127.0.0.1", 0)) as server,
+    ModbusTcpClient("127.0.0.1", port=server.getsockname()[1], timeout=1, retries=30) as client,
+    server.accept()[0] as connection,
+):
+    threading.Thread(target=interrupt_request, args=(connection,)).start()
+    try:
+        Device(Boiler, client).read("setpoint")
+    except KeyboardInterrupt:
+        print("interrupted")
+""")
+    assert output == "interrupted\n"
+
+
 @pytest.mark.thorough
 @pytest.mark.parametrize("over", ["tcp", "tls"], ids=["pymodbus client", "tls"])
 def test_device_works_after_the_main_thread_returns(over: str) -> None:

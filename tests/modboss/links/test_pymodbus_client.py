@@ -269,9 +269,12 @@ async def test_broadcast_is_sent_once_and_not_confirmed(kind: Any) -> None:
     assert device.written == [("setpoint", 5), ("hysteresis", 1)]
 
 
-@pytest.mark.parametrize(
-    ("pdu", "problem"), [("10000a0001", "confirmed 1"), ("06000a0005", "for function 6")]
-)
+MISMATCHED_CONFIRMATIONS = [("10000a0001", "confirmed 1")]
+if BEFORE_3_17:  # later versions discard a response to another function
+    MISMATCHED_CONFIRMATIONS.append(("06000a0005", "for function 6"))
+
+
+@pytest.mark.parametrize(("pdu", "problem"), MISMATCHED_CONFIRMATIONS)
 @real_time
 async def test_mismatched_confirmation_raises_desync(pdu: str, problem: str) -> None:
     async with raw_server(lambda request: [mbap_frame(request, bytes.fromhex(pdu))]) as port:
