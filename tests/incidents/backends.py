@@ -51,8 +51,12 @@ def write_rules(directory):
     """Generate each catalog's shortened alert rules, and return their glob."""
     for document in load_catalogs():
         metrics = {name: shorten_alerts(metric) for name, metric in document.metrics.items()}
-        rules = alerts.render(replace(document, metrics=metrics))
-        (directory / f"{document.name}.rules").write_text(rules)
+        rule_file = yaml.safe_load(alerts.render(replace(document, metrics=metrics)))
+        for group in rule_file["groups"]:
+            for rule in group["rules"]:
+                if "keep_firing_for" in rule:
+                    rule["keep_firing_for"] = shorten(rule["keep_firing_for"], MAX_HOLD_S)
+        (directory / f"{document.name}.rules").write_text(yaml.safe_dump(rule_file))
     return str(directory / "*.rules")
 
 
