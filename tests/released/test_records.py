@@ -72,16 +72,6 @@ REQUIRED_DATA = {
         "samples/standalone-module.tar.gz",
         "examples/shop/events.py",
     ],
-    "c9402eab": [
-        "samples/disk-buffer.tar.gz",
-        "samples/gateway-buffer.tar.gz",
-        "samples/gateway-state.tar.gz",
-        "samples/multiprocess-metrics.tar.gz",
-        "samples/page-database.tar.gz",
-        "samples/pickled-handles.tar.gz",
-        "samples/standalone-module.tar.gz",
-        "examples/shop/events.py",
-    ],
 }
 
 
