@@ -128,6 +128,8 @@ class FaultyCluster(Simulation, ABC):
 
         async def restart(previous):
             started_at = time.monotonic()
+            # A join has no effect if the node only learns of its removal afterward.
+            is_still_removed = self.has_removed_node and len(previous.node.members()) == 1
             if how == "leave":
                 self.oracle.departed_until[node] = math.inf
                 await previous.leave(None)
@@ -136,7 +138,7 @@ class FaultyCluster(Simulation, ABC):
             if how == "power":
                 self.disturb_network(MAX_DETECTION_S)
             await previous.stop(drain=how in {"drain", "leave"})
-            if max(self.split_until.values(), default=0) > started_at:
+            if is_still_removed or max(self.split_until.values(), default=0) > started_at:
                 self.oracle.stopped_during_split.add(previous)
             await asyncio.sleep(seconds)
             await self.start_node(node, next(self.ports) if move else previous.port)
