@@ -72,6 +72,16 @@ REQUIRED_DATA = {
         "samples/standalone-module.tar.gz",
         "examples/shop/events.py",
     ],
+    "d441aa8c": [
+        "samples/disk-buffer.tar.gz",
+        "samples/gateway-buffer.tar.gz",
+        "samples/gateway-state.tar.gz",
+        "samples/multiprocess-metrics.tar.gz",
+        "samples/page-database.tar.gz",
+        "samples/pickled-handles.tar.gz",
+        "samples/standalone-module.tar.gz",
+        "examples/shop/events.py",
+    ],
 }
 
 
