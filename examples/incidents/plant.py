@@ -171,7 +171,7 @@ async def run_node(role, modbus_port, cluster_port):
         trace=True,
     )
     async with node, Poller(period=1) as poller, asyncio.TaskGroup() as tasks:
-        node.poll_with(poller)  # adds the gauges of queues and inboxes
+        node.poll_with(poller)  # reports the node's gauges more often than every 10 seconds
         commands = tasks.create_task(follow_incidents())
         if role == "station":
             work = tasks.create_task(run_station(node, modbus_port))

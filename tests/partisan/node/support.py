@@ -151,6 +151,16 @@ async def poll_gauges(*nodes: Node) -> AsyncIterator[None]:
             yield
 
 
+def series(aggregate, name, field="value"):
+    """Return a metric's values by the values of its tags."""
+    return {
+        tuple(dict(point.attributes).values()): getattr(point, field)
+        for metric in aggregate.collect()
+        if metric.name == name
+        for point in metric.points
+    }
+
+
 class RecordingPropagator(Propagator):
     """Injects a fixed `traceparent`, and records the carriers that it extracts from."""
 

@@ -14,7 +14,7 @@ from heliograph.catalog import load
 from heliograph.partisan import ClientServer, FullMesh, HyParView, NoReplyError, Static
 from heliograph.poller import Poller
 from heliograph.testing import capture
-from tests.partisan.node.support import poll_gauges, receive_exactly
+from tests.partisan.node.support import poll_gauges, receive_exactly, series
 from tests.support.cluster import Cluster, cluster, make_node, wait_until_connected
 from tests.support.fault_proxy import FaultProxy
 from tests.support.virtual_time import virtual_time
@@ -30,16 +30,6 @@ CANCELED = "asyncio.exceptions.CancelledError"
 def aggregate():
     with metrics.Aggregate(metrics.from_catalog(load("partisan"))) as aggregate:
         yield aggregate
-
-
-def series(aggregate, name, field="value"):
-    """Return a metric's values by the values of its tags."""
-    return {
-        tuple(dict(point.attributes).values()): getattr(point, field)
-        for metric in aggregate.collect()
-        if metric.name == name
-        for point in metric.points
-    }
 
 
 def nonzero(aggregate, name):
