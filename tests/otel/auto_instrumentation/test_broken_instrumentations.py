@@ -12,6 +12,8 @@ import pytest
 from heliograph.apps.doctor import examination
 from heliograph.catalog.installed_catalogs import installed
 from heliograph.otel.auto_instrumentation import instrumentations, missing_instrumentations
+from tests.otel.auto_instrumentation.stub_packages import install_instrumentation
+from tests.support.exporting import run_script
 
 PACKAGE = "opentelemetry-instrumentation-till"
 
@@ -122,3 +124,28 @@ def test_distributions_without_metadata_are_skipped(tmp_path, monkeypatch):
 
     assert list(examination.examine()) == before
     assert "an unknown distribution" in installed()["old"].origin
+
+
+CONFIGURE = "from heliograph import otel; otel.configure('none', auto_instrument=True)\n"
+HANDLER = "def handler(event, context): pass\n"
+WRAP_HANDLER = "import wrapt; wrapt.wrap_function_wrapper('__main__', 'handler', print)"
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("script", "statement", "fails", "names_the_order"),
+    [
+        pytest.param(CONFIGURE + HANDLER, WRAP_HANDLER, True, True, id="above the handler"),
+        pytest.param(HANDLER + CONFIGURE, WRAP_HANDLER, False, False, id="below the handler"),
+        pytest.param(HANDLER + CONFIGURE, "raise ValueError", True, False, id="another error"),
+    ],
+)
+def test_lambda_warning_names_the_order_if_the_handler_is_missing(
+    tmp_path, script, statement, fails, names_the_order
+):
+    install_instrumentation(tmp_path, "aws_lambda", "aws-lambda", statement=statement)
+
+    logged = run_script(script, cwd=tmp_path).stderr
+
+    assert ("aws-lambda" in logged) == fails, logged
+    assert ("below the handler" in logged) == names_the_order, logged

@@ -208,7 +208,10 @@ def _enable(entry: EntryPoint, existing: list[Any], transport_spans: bool) -> No
         # The library is incomplete, such as SQLAlchemy 2.1 without greenlet.
         _log.warning("%s is not instrumented: %s", entry.name, failure)
     except Exception as failure:  # noqa: BLE001 - the package may raise anything
-        _log.warning("%s could not be instrumented: %r", entry.name, failure)
+        fix = ""
+        if entry.name == "aws-lambda" and isinstance(failure, AttributeError):
+            fix = "; call otel.configure below the handler, at the end of its module"
+        _log.warning("%s could not be instrumented: %r%s", entry.name, failure, fix)
     asgi = globals_of(sys.modules.get(f"{_MODULE_PREFIX}asgi"))
     if "OpenTelemetryMiddleware" in asgi:
         count_once(asgi["OpenTelemetryMiddleware"])
