@@ -31,8 +31,8 @@ async def main(transport):
     """Serve the boiler on one node, and control it from the other."""
     async with (
         modboss.AsyncDevice(Boiler, transport) as boiler,
-        Node("plant@127.0.0.1", trace=True) as plant,
-        Node("office@127.0.0.1", trace=True) as office,
+        Node("plant@127.0.0.1") as plant,
+        Node("office@127.0.0.1") as office,
     ):
 
         async def heat(margin):

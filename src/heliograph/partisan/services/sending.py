@@ -31,7 +31,7 @@ from heliograph.partisan.protocol import inputs
 from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
 from heliograph.partisan.services.messaging import Messaging, require_ack_support
 from heliograph.partisan.services.processes import PendingReply, request_rejected_error
-from heliograph.partisan.services.trace_context import context_pairs
+from heliograph.partisan.services.trace_context import can_propagate, context_pairs
 from heliograph.partisan.transport.framing import build_frame, encode_checked, registered_name
 from heliograph.partisan.transport.routes import Retained, Route, partition_key_error
 from heliograph.partisan.wire import Atom, Term, decode, encode
@@ -62,11 +62,11 @@ class Sender:
     All deadlines are `time.monotonic` timestamps, at which a waiting send raises `NoReplyError`.
     """
 
-    def __init__(self, messaging: Messaging, *, traced: bool) -> None:
+    def __init__(self, messaging: Messaging, *, traced: bool | None) -> None:
         self._messaging = messaging
         self._name = messaging.name
         self._max_frame = messaging.limits.frame
-        self._traced = traced
+        self._traced = traced  # if None, only requests carry the trace context
         self._unretained_sequence = 0
         self._superseded_count = 0
 
@@ -84,6 +84,7 @@ class Sender:
         ttl: int | None = None,
         causal: str | None = None,
         seconds: float | None = None,
+        is_request: bool = False,
     ) -> None:
         """Send a message, waiting for capacity if necessary; see `Node.send`."""
         messaging = self._messaging
@@ -120,6 +121,8 @@ class Sender:
         else:
             send = self._send_plain
         if not self._traced:  # the hot path, which saves entering a null context
+            if is_request and self._traced is None and can_propagate():
+                message = self._with_context(route, message)
             await send(route, to, message, key, deadline)
             return
         with self._span(route, to, ack=ack):
@@ -173,7 +176,9 @@ class Sender:
         is_sent = False
         try:
             call = (_CALL, (caller, tag), message)
-            await self.send(node, to, call, channel, None, ack=False, seconds=seconds)
+            await self.send(
+                node, to, call, channel, None, ack=False, seconds=seconds, is_request=True
+            )
             is_sent = True
             return await pending.wait()
         except RequestRejectedError:
@@ -289,7 +294,8 @@ class Sender:
                 route, link = await self._wait_for_link(route, link, to, deadline)
 
         with self._span(route, to, ack=ack):
-            message = self._with_context(route, message)
+            if self._traced:
+                message = self._with_context(route, message)
             message = self._messaging.ordering.wrap(label, route.peer, to, message)
             if retained:
                 should_yield = runtime.routes.send_acked(route, lane, to, message) is not True
@@ -414,8 +420,8 @@ class Sender:
         return MESSAGE_SEND(**metadata)
 
     def _with_context(self, route: Route, message: Term) -> Term:
-        """Attach the current trace context, if tracing is enabled and the peer runs heliograph."""
-        if not self._traced or not self._messaging.runtime.membership.is_heliograph(route.peer):
+        """Attach the current trace context, if there is one and the peer runs heliograph."""
+        if not self._messaging.runtime.membership.is_heliograph(route.peer):
             return message
         pairs = context_pairs()
         return (_PADDED, (_CONTEXT, pairs), message) if pairs else message

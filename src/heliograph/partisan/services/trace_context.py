@@ -3,12 +3,20 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
-from heliograph import propagator
+from heliograph import Propagator, default, propagator
 
 if TYPE_CHECKING:
     from heliograph.partisan.wire import Term
+
+
+_TELEMETRY: Final = default()
+
+
+def can_propagate() -> bool:
+    """Return whether there may be a trace context, which is faster than `context_pairs`."""
+    return type(_TELEMETRY.propagator) is not Propagator
 
 
 def context_pairs() -> dict[Term, Term]:
