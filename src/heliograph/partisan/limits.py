@@ -107,7 +107,7 @@ class Limits:
         unsent: Send buffer size per connection, in bytes. Senders wait while it is full.
         inbox: Default capacity of an inbox, in messages.
         events: Capacity of each `Node.changes` stream. On overflow, the oldest changes are dropped
-            and counted.
+            and counted. A blocking node queues as many callbacks, and logs those that it drops.
         closing: Graceful shutdown timeout of `Node.leave` and of the node's exit: seconds for
             running calls and requests to finish, for the application to read its inboxes, and for
             peers to read and acknowledge pending messages.

@@ -224,6 +224,15 @@ class NodeMonitor:
             self._fired.set()
 
 
+def check_callback(callback: Callable[[Change], object]) -> None:
+    """Raise `TypeError` for a coroutine function."""
+    if iscoroutinefunction(callback):
+        raise TypeError(
+            f"{callback!r} is a coroutine function, but callbacks are not awaited; "
+            "iterate over changes() instead"
+        )
+
+
 class _Callback(NamedTuple):
     """An application's callback, with the predicate that selects its changes."""
 
@@ -260,11 +269,7 @@ class Watchers:
         callback: Callable[[Change], object],
     ) -> Subscription:
         """Register a callback for one kind of change; see `Node.on_up`."""
-        if iscoroutinefunction(callback):
-            raise TypeError(
-                f"{callback!r} is a coroutine function, but callbacks are not awaited; "
-                "iterate over changes() instead"
-            )
+        check_callback(callback)
         return self.call(
             lambda change: (
                 change.kind == kind and node in {None, change.node} and change.channel == channel

@@ -1,19 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The dedicated thread on which a blocking node runs its served functions."""
+"""A dedicated thread on which a blocking node runs its served functions or its callbacks."""
 
 from __future__ import annotations
 
 import asyncio
 import contextvars
 import inspect
+import logging
 import threading
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from queue import SimpleQueue
-from typing import Any
+from typing import Any, Final
 
 from heliograph import Error, Ok
+from heliograph.partisan.errors import NodeClosedError
+from heliograph.partisan.local.membership_changes import Change, check_callback
+
+_log: Final = logging.getLogger("heliograph.partisan")
 
 
 class CallThread:
@@ -45,14 +50,39 @@ class CallThread:
             with suppress(RuntimeError):  # the event loop has closed
                 loop.call_soon_threadsafe(partial(self._finish, future, outcome))
 
-        if self._thread.ident is None:
-            self._thread.start()
         await self._idle.acquire()
-        self._jobs.put(job)
+        self._submit(job)
         outcome = await future
         if isinstance(outcome, Error):
             raise outcome.reason
         return await outcome.value if inspect.isawaitable(outcome.value) else outcome.value
+
+    def deferring(
+        self, callback: Callable[[Change], object], capacity: int
+    ) -> Callable[[Change], object]:
+        """Return a function that queues a callback's calls, while fewer than `capacity` wait."""
+        check_callback(callback)
+
+        def job(change: Change) -> None:
+            try:
+                callback(change)
+            except NodeClosedError:  # the last changes are those of the node's own shutdown
+                return
+            except BaseException:  # noqa: BLE001 - the thread must run the remaining callbacks
+                _log.exception("a callback failed on %r", change)
+
+        def defer(change: Change) -> None:
+            if self._jobs.qsize() < capacity:
+                self._submit(partial(contextvars.copy_context().run, job, change))
+            else:
+                _log.warning("dropped %r, because %d callbacks are waiting", change, capacity)
+
+        return defer
+
+    def _submit(self, job: Callable[[], None]) -> None:
+        if self._thread.ident is None:
+            self._thread.start()
+        self._jobs.put(job)
 
     def _finish(self, future: asyncio.Future[Any], outcome: object) -> None:
         self._idle.release()
