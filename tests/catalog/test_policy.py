@@ -812,11 +812,14 @@ def test_concurrent_declarations_are_all_recorded():
 def test_child_process_inherits_a_catalog_that_was_loaded_in_code(collector, method):
     Path("app.py").write_text(
         f"""\
-import multiprocessing, heliograph
+import contextlib, multiprocessing, heliograph
 from heliograph import catalog, otel
 
 def work():
     heliograph.execute("vault.opened", {{}}, {{"door": {PUBLIC!r}, "holder": {SECRET!r}}})
+    for name in "vault.audit", "cellar.audit":
+        with contextlib.suppress(OSError), heliograph.span(name):
+            raise OSError
 
 if __name__ == "__main__":
     otel.configure()
@@ -830,6 +833,8 @@ if __name__ == "__main__":
     run_script(Path("app.py"), export_to=collector, cwd=Path.cwd())
 
     assert collector.log("vault.opened").attributes == {"vault.door": PUBLIC}
+    assert collector.log("vault.audit.exception").attributes == {"exception.type": "OSError"}
+    assert "in work" in collector.log("cellar.audit.exception").attributes["exception.stacktrace"]
 
 
 def test_metric_defined_in_code_skips_a_sensitive_measurement():

@@ -499,3 +499,16 @@ def test_span_conforms_to_its_draft(measurements, metadata, fails):
         emit(telemetry)
 
     assert violations == []
+
+
+def test_draft_exports_frames_and_notes_that_they_include_source_lines():
+    telemetry, recorder = Telemetry(), Draft()
+    with telemetry.observe(recorder.record, on_failure="raise"), telemetry.span("shop.checkout"):
+        pass
+
+    text = recorder.catalogs()["shop"]
+
+    exception = load_text(text).events["shop.checkout.exception"]
+    assert exception.class_only
+    assert exception.keeps_frames
+    assert any(line.startswith("#") and "source lines" in line for line in text.splitlines())
