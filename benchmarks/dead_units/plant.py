@@ -7,7 +7,6 @@ import asyncio
 import itertools
 import json
 import math
-import random
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
 from contextlib import asynccontextmanager, suppress
@@ -19,6 +18,7 @@ from unittest.mock import patch
 
 from benchmarks.dead_units.cases import Case
 from heliograph import modboss
+from heliograph._util.randomness import rng
 from tests.scenarios.simulation import START_MONOTONIC_NS, START_TIME_NS
 from tests.support.gateway import run_gateway
 from tests.support.shared_line import READ_REGISTERS, WRITE_REGISTER, SharedLine, call_proxy
@@ -79,7 +79,7 @@ class Result:
 def measure(case: Case, dead_count: int, over: str) -> Result:
     """Run a case with this many dead units, over `tcp` or `rtu`."""
     # Retries have jitter and polls align to the clock, so a repeatable run has to fix both.
-    random.seed(0)
+    rng.seed(0)
     with (
         patch.multiple(
             time, monotonic_ns=lambda: START_MONOTONIC_NS, time_ns=lambda: START_TIME_NS

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import random
 import signal
 import time
 import traceback
@@ -21,6 +20,7 @@ from unittest.mock import patch
 
 import heliograph
 from tests.scenarios.scenario import Scenario, Violations
+from tests.support.seeds import seeded
 from tests.support.virtual_time import run_in_virtual_time, stall_loop
 
 MAX_CPU_TIME_S = 30
@@ -67,7 +67,7 @@ class Simulation:
                 ),
                 patch.object(logging.root, "handlers", [handler]),
                 heliograph.observe(self._check_event),
-                _seeded_random(),
+                seeded(),
                 _limited_cpu_time(),
             ):
                 run_in_virtual_time(
@@ -162,16 +162,6 @@ async def pause(seconds: float, turns: int = 0) -> None:
         await asyncio.sleep(seconds)
     for _ in range(turns):
         await asyncio.sleep(0)
-
-
-@contextmanager
-def _seeded_random() -> Iterator[None]:
-    state = random.getstate()
-    random.seed(0)
-    try:
-        yield
-    finally:
-        random.setstate(state)
 
 
 @contextmanager

@@ -19,6 +19,7 @@ from heliograph.modboss import (
     is_transient,
 )
 from heliograph.modboss.faults import exception_reply
+from tests.support.seeds import global_random_untouched
 
 
 class Busy(DeviceError):
@@ -35,6 +36,11 @@ def test_overflowing_delay_is_capped() -> None:
     policy = RetryPolicy(initial_delay=1, factor=10, max_delay=60, jitter=0)
 
     assert policy.pause(10_000) == 60
+
+
+def test_jitter_does_not_use_the_global_generator() -> None:
+    with global_random_untouched():
+        assert len({RetryPolicy().pause(1) for _ in range(3)}) == 3
 
 
 def test_jitter_shortens_the_delay() -> None:

@@ -13,6 +13,7 @@ from heliograph.modboss import AsyncDevice, Link, Polling, ReplyTimeoutError
 from heliograph.modboss.sunspec.model_chain import BASES, walk
 from heliograph.modboss.virtual import Refuse, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
+from tests.support.seeds import global_random_untouched
 from tests.support.shared_line import SharedLine
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time, virtual_time
@@ -272,3 +273,10 @@ async def test_sync_pymodbus_client_demotes_a_unit_that_its_converter_cannot_rea
             with units[1].inject(Refuse(2)), pytest.raises(modboss.IllegalDataAddressError):
                 await dead.read("power")
     assert [event.event for event in events] == ["modboss.unit.demoted", "modboss.unit.restored"]
+
+
+@long_virtual_time
+async def test_turns_of_demoted_units_do_not_use_the_global_random_generator():
+    with global_random_untouched():
+        async with polled_line(dead=1):
+            await asyncio.sleep(200)

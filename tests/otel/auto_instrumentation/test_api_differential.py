@@ -28,10 +28,11 @@ from opentelemetry.trace import Link, SpanContext, SpanKind, StatusCode
 from heliograph.metrics import Aggregate
 from heliograph.metrics.prometheus_text import exposition
 from heliograph.otel.auto_instrumentation import library_points
-from heliograph.otel.auto_instrumentation.providers import _Ids, _LoggerProvider, _Tracers
+from heliograph.otel.auto_instrumentation.providers import _LoggerProvider, _Tracers
 from heliograph.otel.auto_instrumentation.shared_instruments import Meters
 from heliograph.otel.delivery.batched_requests import encode
 from heliograph.otel.metrics import to_metrics_data
+from heliograph.otel.recording.ids import RandomIds
 from heliograph.otel.recording.sdk_names import LogRecord, SdkLoggerProvider
 from heliograph.otel.settings.configuration import Options, resolve_settings
 from tests.support.sdk_logs import SimpleLogRecordProcessor, encode_logs
@@ -134,7 +135,7 @@ def sdk_tracer():
 
 def own_tracer():
     provider, spans = _Tracers(SETTINGS.resource, SETTINGS), []
-    provider.set_sampling(DEFAULT_ON, _Ids())
+    provider.set_sampling(DEFAULT_ON, RandomIds())
     provider.spans.put = spans.append
     return provider.get_tracer("library"), lambda: spans and encode("traces", spans)
 

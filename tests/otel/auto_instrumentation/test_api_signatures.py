@@ -13,9 +13,10 @@ from opentelemetry import metrics, trace
 from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 
 from heliograph.metrics import Aggregate
-from heliograph.otel.auto_instrumentation.providers import _Ids, _LoggerProvider, _Tracers
+from heliograph.otel.auto_instrumentation.providers import _LoggerProvider, _Tracers
 from heliograph.otel.auto_instrumentation.shared_instruments import Meters
 from heliograph.otel.recording.current_span import ProviderSpan
+from heliograph.otel.recording.ids import RandomIds
 from heliograph.otel.recording.sdk_names import Logger, LoggerProvider, LogRecord, SeverityNumber
 from heliograph.otel.settings.configuration import Options, resolve_settings
 from heliograph.spans import EMPTY
@@ -63,7 +64,7 @@ GIVEN: Final[dict[str, Any]] = {
 
 def tracers() -> _Tracers:
     provider = _Tracers(SETTINGS.resource, SETTINGS)
-    provider.set_sampling(ALWAYS_ON, _Ids())
+    provider.set_sampling(ALWAYS_ON, RandomIds())
     return provider
 
 

@@ -33,8 +33,9 @@ from opentelemetry.trace import (
     TraceState,
 )
 
-from heliograph.otel.auto_instrumentation.providers import _Ids, _LoggerProvider, _Tracers
+from heliograph.otel.auto_instrumentation.providers import _LoggerProvider, _Tracers
 from heliograph.otel.auto_instrumentation.shared_instruments import Meters
+from heliograph.otel.recording.ids import RandomIds
 from heliograph.otel.settings.configuration import Options, resolve_settings
 from heliograph.testing import frozen_clock
 
@@ -121,7 +122,7 @@ def ours(sampler: Sampler) -> tuple[_Tracers, list[Any]]:
     settings = resolve_settings(Options(), {})
     provider, taken = _Tracers(settings.resource, settings), []
     provider.spans.put = taken.append
-    provider.set_sampling(sampler, _Ids())
+    provider.set_sampling(sampler, RandomIds())
     return provider, taken
 
 

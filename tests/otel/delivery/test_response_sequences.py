@@ -17,6 +17,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from heliograph._util.randomness import rng
 from heliograph.otel import Backoff
 from heliograph.otel.delivery import export_thread
 from heliograph.otel.delivery.batched_requests import Encoder, encode
@@ -179,7 +180,7 @@ def simulation(
     clock = SimpleNamespace(monotonic=lambda: simulation.now, perf_counter_ns=lambda: 0)
     monkeypatch.setattr(export_thread, "time", clock)
     monkeypatch.setattr("heliograph.otel.process.deadline.time", clock)
-    monkeypatch.setattr(random, "uniform", random.Random(0).uniform)  # the backoff's jitter
+    monkeypatch.setattr(rng, "uniform", random.Random(0).uniform)  # the backoff's jitter
     yield simulation
     if store is not None:
         store.close()

@@ -23,11 +23,12 @@ from opentelemetry.test import test_base
 
 from heliograph.metrics import Aggregate
 from heliograph.otel.auto_instrumentation import shared_instruments
-from heliograph.otel.auto_instrumentation.providers import LibraryMetrics, _Ids, _Tracers
+from heliograph.otel.auto_instrumentation.providers import LibraryMetrics, _Tracers
 from heliograph.otel.auto_instrumentation.shared_instruments import Meters
 from heliograph.otel.delivery.otlp_messages import REQUESTS
 from heliograph.otel.delivery.protobuf import encode_spans
 from heliograph.otel.metrics import sampled_span, to_metrics_data
+from heliograph.otel.recording.ids import RandomIds
 from heliograph.otel.recording.recorded_span import OwnSpan, readable
 from heliograph.otel.recording.sdk_metrics import scoped_metrics_data
 from heliograph.otel.settings.configuration import Options, resolve_settings
@@ -63,7 +64,7 @@ class SubstituteTracerProvider(_Tracers):
         super().__init__(resource or Resource.create({}), SETTINGS)
         self.exporters: list[SpanExporter] = []
         self.spans.put = self.export
-        self.set_sampling(sampler or DEFAULT_ON, id_generator or _Ids())
+        self.set_sampling(sampler or DEFAULT_ON, id_generator or RandomIds())
         if active_span_processor is not None:
             self.add_span_processor(active_span_processor)
 

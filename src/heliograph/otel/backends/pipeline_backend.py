@@ -10,7 +10,6 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from opentelemetry.sdk.resources import SERVICE_NAME
-from opentelemetry.sdk.trace.id_generator import RandomIdGenerator
 
 from heliograph.catalog import Catalog
 from heliograph.otel.auto_instrumentation.missing_instrumentations import warn_missing_packages
@@ -25,6 +24,7 @@ from heliograph.otel.process.deadline import Deadline
 from heliograph.otel.process.forks import restart_after_fork
 from heliograph.otel.recording.attributes import AttributeLimits
 from heliograph.otel.recording.bound_fields import BoundFields
+from heliograph.otel.recording.ids import RandomIds
 from heliograph.otel.settings.configuration import Options, Settings
 from heliograph.otel.spans import OwnTracing
 
@@ -160,7 +160,7 @@ def _span_destination(pipeline: Pipeline, settings: Settings, options: Options) 
         pipeline.putter("traces"),
         pipeline.sampler,
         settings.span_limits,
-        options.id_generator or RandomIdGenerator(),
+        options.id_generator or RandomIds(),
         processors=pipeline.span_processors,
     )
 

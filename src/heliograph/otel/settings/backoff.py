@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-import random
 from dataclasses import dataclass
 from typing import Final
 
 from heliograph._util.aliases import alias, resolve_aliases
 from heliograph._util.backoff import exponential_backoff
+from heliograph._util.randomness import rng
 from heliograph._util.value_objects import ValueObject
 
 MAX_RETRY_AFTER_S: Final = 300.0
@@ -42,5 +42,5 @@ class Backoff(ValueObject):
                 a date that has passed by the local clock, would cause hundreds of retries a second.
         """
         delay = exponential_backoff(self.initial_delay, failures - 1, self.max_delay)
-        delay *= random.uniform(0.8, 1.2)  # noqa: S311 - jitter is not security-sensitive
+        delay *= rng.uniform(0.8, 1.2)
         return max(delay, min(asked or 0.0, MAX_RETRY_AFTER_S))
