@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import sys
 import threading
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
@@ -67,12 +68,20 @@ def is_asyncio_running() -> bool:
     return True
 
 
+def would_block_loop() -> bool:
+    """Return whether this thread runs an event loop that a synchronous call must not block."""
+    # A notebook's kernel runs every cell inside a loop. Blocking our own loop would deadlock.
+    if "ipykernel" in sys.modules or "marimo" in sys.modules:
+        return threading.current_thread().name == THREAD_NAME
+    return is_asyncio_running()
+
+
 def run(coroutine: Coroutine[Any, Any, _T]) -> _T:
     """Run a coroutine on the background loop and block until it returns.
 
     If the wait is interrupted, for example by `KeyboardInterrupt`, the coroutine is cancelled.
     """
-    if is_asyncio_running():
+    if would_block_loop():
         coroutine.close()
         raise RuntimeError(
             "a Device would block the running event loop; use an AsyncDevice, or call it in "
