@@ -63,6 +63,10 @@ def test_uwsgi_warning_recommends_lazy_apps(
     assert warned == (UWSGI_NEEDS_LAZY_APPS and not lazy)
 
 
+# Without the lifespan, the worker doesn't sell another order when the grace period ends.
+ASGI_WORKER = "gunicorn shop:asgi -b 127.0.0.1:{port} -k asgi --asgi-lifespan off"
+
+
 @pytest.mark.parametrize(
     ("command", "workers"),
     [
@@ -70,6 +74,10 @@ def test_uwsgi_warning_recommends_lazy_apps(
         ("uvicorn shop:asgi --port {port} --workers 2", 2),
         ("gunicorn shop:wsgi -b 127.0.0.1:{port}", 1),
         ("gunicorn shop:wsgi -b 127.0.0.1:{port} --threads 2 --preload", 1),
+        (f"{ASGI_WORKER} --asgi-loop asyncio", 1),
+        (f"{ASGI_WORKER} --asgi-loop asyncio --preload", 1),
+        (f"{ASGI_WORKER} --asgi-loop uvloop", 1),
+        (f"{ASGI_WORKER} --asgi-loop uvloop --preload", 1),
     ],
 )
 def test_draining_server_flushes_before_it_is_killed(
