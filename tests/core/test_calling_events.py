@@ -173,3 +173,15 @@ def test_released_module_with_an_embedded_catalog_is_callable(release, emitted):
     import_released_module(release).ORDER_REFUSED(count=1, refusal="empty")
 
     assert emitted == [("shop.order.refused", {"count": 1}, {"refusal": "empty"})]
+
+
+@pytest.mark.medium
+def test_django_template_shows_a_handle_without_calling_it(orchard, emitted):
+    template = pytest.importorskip("django.template")
+    span_name = "name" if hasattr(orchard.SPRAY, "name") else "prefix"
+    page = template.Engine().from_string(f"{{{{ event.name }}}} {{{{ span.{span_name} }}}}")
+
+    text = page.render(template.Context({"event": orchard.OPENED, "span": orchard.SPRAY}))
+
+    assert text == "orchard.opened orchard.spray"
+    assert emitted == []
