@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 import signal
-import socket
 import subprocess
 import sys
 from contextlib import contextmanager
@@ -17,6 +16,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.engines_guide import assert_job_is_complete, assert_nothing_private, write_files
+from tests.docs.loopback import fail_unless_loopback_only
 from tests.support.exporting import run_script
 from tests.support.ports import free_port
 from tests.support.processes import clean_environment
@@ -32,13 +32,7 @@ def load(number):
 @pytest.fixture(autouse=True)
 def require_loopback_only():
     """Dask finds its own address by routing to a public one, so it must have no route."""
-    interfaces = [name for _, name in socket.if_nameindex() if name != "lo"]
-    if interfaces:
-        pytest.fail(
-            f"refusing to start Dask with the network interfaces {interfaces}; "
-            "run .ci/engines, which creates a network namespace that only has loopback",
-            pytrace=False,
-        )
+    fail_unless_loopback_only(".ci/engines")
 
 
 @pytest.fixture
