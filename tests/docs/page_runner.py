@@ -17,7 +17,7 @@ from typing import Self
 import pytest
 
 from tests.support.ports import free_port
-from tests.support.processes import BIN, clean_environment
+from tests.support.processes import BIN, REPOSITORY, clean_environment
 
 CODE_BLOCK = re.compile(r"(?ms)^```(\w+)\n(.*?)^```$")
 """Matches a fenced block. The groups are its language and its contents."""
@@ -47,6 +47,18 @@ _PLACEHOLDERS = (
     (re.compile(r"(sum|p\d\d|max) ≈?\d[\d.e-]*"), r"\1 TIME"),
     (re.compile(r"=* (\d passed) in [\d.]+s =*"), r"= \1 ="),
 )
+
+
+def read_blocks(page: str, language: str) -> list[str]:
+    """Return the contents of a page's blocks in one language. `page` is relative to `docs`."""
+    text = (REPOSITORY / "docs" / page).read_text("utf-8")
+    return [block for name, block in CODE_BLOCK.findall(text) if name == language]
+
+
+def write_program(page: str, name: str, directory: Path) -> None:
+    """Save the Python file that a page shows under `name`."""
+    (program,) = [block for block in read_blocks(page, "python") if block.startswith(f"# {name}\n")]
+    (directory / name).write_text(program, "utf-8")
 
 
 class PageRunner:

@@ -1,11 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prometheus and Alertmanager accept the configurations in the guides to alerts and backends."""
+"""Prometheus and Alertmanager accept the configurations in the guides."""
 
 from __future__ import annotations
 
-import pytest
+import json
 
-from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner
+import pytest
+import yaml
+
+from tests.alerting.alertmanager import post_alerts, run_alertmanager
+from tests.alerting.prometheus import firing_alerts
+from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner, read_blocks
+from tests.support.http_client import http_get
 from tests.support.processes import REPOSITORY
 
 pytestmark = pytest.mark.slow
@@ -42,3 +48,38 @@ def test_only_context_alerts_are_discarded(runner, foreign_tool, label, receiver
     command = f"{amtool} config routes test --config.file=notifications/alertmanager.yaml {label}"
 
     assert runner.run_command(command).splitlines()[-1] == receiver
+
+
+@pytest.mark.parametrize("service_label", ["job", "service_name"])
+def test_lambda_route_only_discards_the_down_alert_of_that_function(
+    runner, foreign_tool, service_label
+):
+    uptime = [
+        {
+            "series": f'heliograph_service_uptime_seconds{{{service_label}="{service}"}}',
+            "values": "1+60x90",  # busy for 90 minutes, and then idle
+        }
+        for service in ("shop", "warehouse")
+    ]
+    rules = [runner.directory / "built-in/heliograph.yaml"]
+    firing = firing_alerts(foreign_tool("promtool", "prometheus"), rules, uptime, [110], 60)
+    alerts = [alert.labels for alert in firing]
+    alerts.append({"alertname": "ShopCheckoutFailing", service_label: "shop"})
+    (route,) = read_blocks("start/deploying.md", "yaml")
+    config = yaml.safe_load((runner.directory / "notifications/alertmanager.yaml").read_text())
+    config["route"]["routes"][:0] = yaml.safe_load(route.replace("job=", f"{service_label}="))
+
+    alertmanager = foreign_tool("prometheus-alertmanager", "prometheus-alertmanager")
+    with run_alertmanager(alertmanager, config) as url:
+        post_alerts(url, [{"labels": labels} for labels in alerts])
+        routed = json.loads(http_get(f"{url}/api/v2/alerts"))
+
+    assert {
+        (alert["labels"]["alertname"], alert["labels"][service_label], receiver["name"])
+        for alert in routed
+        for receiver in alert["receivers"]
+    } == {
+        ("HeliographServiceDown", "shop", "nobody"),
+        ("HeliographServiceDown", "warehouse", "team"),
+        ("ShopCheckoutFailing", "shop", "team"),
+    }
