@@ -19,7 +19,8 @@ pytestmark = [
 ]
 
 DEFAULT_STAGES = ["test", "docs", "slow", "unit", "engines", "counts"]
-RELEASE_STAGES = ["newest-python", "types-newest", "types-all", "suites", "oldest", "newest"]
+RELEASE_STAGES = ["recipes", "newest-python", "types-newest", "types-all", "suites"]
+RELEASE_STAGES += ["oldest", "newest"]
 RELEASE_STAGES += ["forky", "forky-processes", "wheel-cache", "without-gil", "windows-tests"]
 
 
@@ -31,7 +32,15 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     directory = root / ".ci"
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
-    commands = ["apt-get", "dpkg-query", "engines", "make", "victoria-metrics", "vmalert"]
+    commands = [
+        "apt-get",
+        "dpkg-query",
+        "engines",
+        "make",
+        "recipes",
+        "victoria-metrics",
+        "vmalert",
+    ]
     commands += ["counts", "test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
     for name, script in (dict.fromkeys(commands, "") | {"sudo": 'exec "$@"'} | scripts).items():
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")
