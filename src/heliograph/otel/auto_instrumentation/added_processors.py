@@ -28,7 +28,8 @@ class _GuardedProcessor:
     """Keeps the errors of an application's processor from the emitting code."""
 
     def __init__(self, processor: Any) -> None:
-        self._processor = processor
+        self.processor: Any = processor
+        self.is_shut_down: bool = False
         self._has_failed = False
         self.may_scrub: bool = bool(of_processor(processor))
 
@@ -37,7 +38,7 @@ class _GuardedProcessor:
             withhold(item)
         if not self._has_failed:
             self._has_failed = True
-            name = type(self._processor).__qualname__
+            name = type(self.processor).__qualname__
             outcome = "withheld, since it may be a scrubber" if self.may_scrub else "still exported"
             _log.exception(
                 "The processor %s failed. The items for which it fails are %s. Further failures "
@@ -50,7 +51,7 @@ class _GuardedProcessor:
 class AddedLogProcessor(_GuardedProcessor):
     """Wraps an application's log record processor.
 
-    The SDK's provider still flushes it and shuts it down, but records arrive through `process`,
+    The SDK's provider still flushes it and shuts it down, but records arrive through a call,
     because those of events and of `logging` never pass through the provider.
     """
 
@@ -59,19 +60,19 @@ class AddedLogProcessor(_GuardedProcessor):
         self._is_running = ContextVar("heliograph_log_processor_is_running", default=False)
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._processor, name)  # the other methods vary with the SDK's version
+        return getattr(self.processor, name)  # the other methods vary with the SDK's version
 
     def on_emit(self, log_record: ReadWriteLogRecord) -> None:
         """Ignore the provider's call, which only comes after the record has been queued."""
 
-    def process(self, log_record: ReadWriteLogRecord) -> None:
+    def __call__(self, log_record: ReadWriteLogRecord) -> None:
         """Pass on a record, unless the processor itself has logged it, which would recurse."""
         if self._is_running.get():
             return
         token = self._is_running.set(True)
         try:
             try:
-                self._processor.on_emit(log_record)
+                self.processor.on_emit(log_record)
             finally:  # the report of a failure may quote the record, so it is processed too
                 self._is_running.reset(token)
         except Exception:  # noqa: BLE001 - a processor may raise anything
@@ -89,7 +90,7 @@ class AddedProcessor(_GuardedProcessor, SpanProcessor):
         """Pass on the open span itself, so that the processor can add attributes."""
         try:
             span.set_attributes(redacted_urls(span.attributes))
-            self._processor.on_start(span, parent_context=parent_context)
+            self.processor.on_start(span, parent_context=parent_context)
         except Exception:  # noqa: BLE001 - a processor may raise anything
             self._handle_failure(withhold_span, span)
 
@@ -105,7 +106,7 @@ class AddedProcessor(_GuardedProcessor, SpanProcessor):
     def on_end(self, span: ReadableSpan) -> None:
         """Pass on the finished span."""
         try:
-            self._processor.on_end(span)
+            self.processor.on_end(span)
         except Exception:  # noqa: BLE001 - a processor may raise anything
             self._handle_failure(withhold_span, span)
 
@@ -122,10 +123,10 @@ class SdkSpanProcessor(_GuardedProcessor):
             setattr(self, name, partial(self._call, name))
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._processor, name)
+        return getattr(self.processor, name)
 
     def _call(self, name: str, span: Any, *args: Any, **options: Any) -> None:
-        hook = getattr(self._processor, name, None)  # it needn't derive from the SDK's class
+        hook = getattr(self.processor, name, None)  # it needn't derive from the SDK's class
         try:
             if hook is not None:
                 hook(span, *args, **options)

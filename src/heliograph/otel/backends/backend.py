@@ -56,7 +56,7 @@ class Backend(ABC):
     def begin_shutdown(self, deadline: Deadline, *, flush_given: bool) -> Callable[[], FlushResult]:
         """Start the final export, and return a function that waits for it.
 
-        If `flush_given` is true, nothing else will flush the application's own providers.
+        If `flush_given` is true, nothing else will flush the application's providers or processors.
         """
 
     def follow(self, count: Callable[[], int]) -> Callable[[], int]:

@@ -3,11 +3,13 @@
 
 from __future__ import annotations
 
+import logging
+import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.sdk.resources import SERVICE_NAME
 
@@ -15,6 +17,7 @@ from heliograph.catalog import Catalog
 from heliograph.otel.auto_instrumentation.missing_instrumentations import warn_missing_packages
 from heliograph.otel.backends.backend import Backend
 from heliograph.otel.backends.pipeline_metrics import PipelineMetrics
+from heliograph.otel.backends.provider_backend import begin_flush, worst_status
 from heliograph.otel.bridge_parts import BridgeParts, global_providers
 from heliograph.otel.delivery.health_reports import FlushResult, Health
 from heliograph.otel.delivery.pipeline import Pipeline
@@ -25,12 +28,14 @@ from heliograph.otel.process.forks import restart_after_fork
 from heliograph.otel.recording.attributes import AttributeLimits
 from heliograph.otel.recording.bound_fields import BoundFields
 from heliograph.otel.recording.ids import RandomIds
-from heliograph.otel.settings.configuration import Options, Settings
+from heliograph.otel.settings.configuration import Options, Settings, Signal
 from heliograph.otel.spans import OwnTracing
 
 if TYPE_CHECKING:
     from heliograph.otel.auto_instrumentation.providers import LibraryExport, LibraryMetrics
     from heliograph.store import Store
+
+_log: Final = logging.getLogger("heliograph.otel")
 
 
 class PipelineBackend(Backend):
@@ -83,15 +88,38 @@ class PipelineBackend(Backend):
         return self.pipeline.resource.attributes
 
     def flush(self, timeout: float) -> FlushResult:
-        return self.pipeline.flush(timeout)
+        processors = self._added_processors() if self._is_running else []
+        wait_for_processors = begin_flush(processors, Deadline(time.monotonic() + timeout))
+        return _combine(self.pipeline.flush(timeout), wait_for_processors())
 
-    def begin_shutdown(self, deadline: Deadline, *, flush_given: bool) -> Callable[[], FlushResult]:  # noqa: ARG002 - an override
-        return partial(self._finish_shutdown, self.pipeline.begin_shutdown(deadline))
+    def begin_shutdown(self, deadline: Deadline, *, flush_given: bool) -> Callable[[], FlushResult]:
+        wait = self.pipeline.begin_shutdown(deadline)
+        processors = self._added_processors() if flush_given else []
+        return partial(self._finish_shutdown, wait, begin_flush(processors, deadline))
 
-    def _finish_shutdown(self, wait: Callable[[], FlushResult]) -> FlushResult:
+    def _added_processors(self) -> list[tuple[Signal, object]]:
+        """Return the application's processors, whose exit handlers a signal or `os._exit` skips."""
+        wrappers: dict[Signal, list[Any]] = {
+            "traces": self.pipeline.span_processors,
+            "logs": self.pipeline.log_processors,
+        }
+        return [
+            (signal, wrapper.processor)
+            for signal in wrappers
+            for wrapper in wrappers[signal]
+            if not wrapper.is_shut_down
+        ]
+
+    def _finish_shutdown(
+        self, wait: Callable[[], FlushResult], wait_for_processors: Callable[[], FlushResult]
+    ) -> FlushResult:
         """Wait for the final export, and release the metrics that it had to collect."""
         try:
-            return wait()
+            result = wait()
+            if not (added := wait_for_processors()):
+                reason = "; ".join(added.errors.values()) or added.status
+                _log.warning("The application's processors may have lost data: %s", reason)
+            return _combine(result, added)
         finally:
             if self.parts.library_export is not None:
                 global_providers().close(self.parts.library_export)
@@ -146,6 +174,12 @@ class PipelineBackend(Backend):
         else:
             self.pipeline.start()
         super()._start_threads(is_fork=is_fork)
+
+
+def _combine(own: FlushResult, added: FlushResult) -> FlushResult:
+    """Return the pipeline's result, with the failures of the application's processors."""
+    status = worst_status([own.status, added.status])
+    return replace(own, status=status, errors={**added.errors, **own.errors})
 
 
 def _log_destination(pipeline: Pipeline, settings: Settings) -> OwnLogging:

@@ -5,9 +5,11 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Self
+from weakref import WeakValueDictionary
 
 from opentelemetry.sdk.resources import SERVICE_NAME
 
@@ -16,12 +18,16 @@ from heliograph.otel.bridge_parts import BridgeParts
 from heliograph.otel.delivery.health_reports import FlushResult, Status
 from heliograph.otel.metrics import MeterBridge
 from heliograph.otel.process.deadline import Deadline
+from heliograph.otel.process.forks import register_after_fork
 from heliograph.otel.settings.configuration import Signal
 from heliograph.otel.settings.resolution import ProviderSetup
 from heliograph.otel.settings.variable_parsing import global_provider
 
 # Threads and providers reject an infinite timeout.
 _MAX_FLUSH_TIMEOUT_S: Final = 86_400.0
+# With one flush per target at a time, a target that hangs can't accumulate threads.
+_flush_locks: Final[WeakValueDictionary[int, threading.Lock]] = WeakValueDictionary()
+register_after_fork(_flush_locks.clear)
 
 
 class ProviderBackend(Backend):
@@ -83,33 +89,59 @@ class ProviderBackend(Backend):
 
 def flush_providers(providers: Mapping[Signal, Any], timeout: float) -> FlushResult:
     """Flush providers concurrently, and enforce the timeout even if they ignore it."""
-    outcomes: dict[Signal, Status] = {}
-    errors: dict[Signal, str] = {}
-    timeout = min(timeout, _MAX_FLUSH_TIMEOUT_S)
-    deadline = time.monotonic() + timeout
+    return begin_flush(providers.items(), Deadline(time.monotonic() + timeout))()
 
-    def flush(signal: Signal, force_flush: Callable[[int], object]) -> None:
+
+def begin_flush(
+    targets: Iterable[tuple[Signal, Any]], deadline: Deadline
+) -> Callable[[], FlushResult]:
+    """Flush each provider or processor in a thread, and return a function that waits for them."""
+    outcomes: dict[int, Status] = {}
+    errors: dict[Signal, str] = {}
+
+    def remaining() -> float:
+        return min(max(0.0, deadline.at - time.monotonic()), _MAX_FLUSH_TIMEOUT_S)
+
+    def flush(index: int, signal: Signal, target: Any) -> None:
+        lock = _flush_locks.setdefault(id(target), threading.Lock())
+        if not lock.acquire(timeout=remaining()):
+            return
+        error = None
         try:
-            if force_flush(int(timeout * 1000)) is False:
-                errors[signal] = "the provider did not flush everything"
-        except Exception as failure:  # noqa: BLE001 - a provider may raise anything
-            errors[signal] = repr(failure)
-        outcomes[signal] = "failed" if signal in errors else "ok"
+            if target.force_flush(int(remaining() * 1000)) is False:
+                error = f"{type(target).__qualname__} did not flush everything"
+        except Exception as failure:  # noqa: BLE001 - the application's code may raise anything
+            error = repr(failure)
+        finally:
+            lock.release()
+        if error is not None:
+            errors[signal] = error
+        outcomes[index] = "ok" if error is None else "failed"
 
     threads: list[threading.Thread] = []
-    expected: list[Signal] = []
-    for signal, provider in providers.items():
-        force_flush = getattr(provider, "force_flush", None)
-        if force_flush is not None:
-            expected.append(signal)
-            thread = threading.Thread(target=flush, args=(signal, force_flush), daemon=True)
-            try:
+    for signal, target in targets:
+        if hasattr(target, "force_flush"):
+            thread = threading.Thread(
+                target=flush, args=(len(threads), signal, target), daemon=True
+            )
+            threads.append(thread)
+            with suppress(RuntimeError):
                 thread.start()
-                threads.append(thread)
-            except RuntimeError:  # threads can't start in an exit handler, so flush inline
-                flush(signal, force_flush)
-    for thread in threads:
-        thread.join(max(0.0, deadline - time.monotonic()))
-    ended = [outcomes.get(signal, "timed out") for signal in expected]
-    status: Status = "failed" if "failed" in ended else "ok"
-    return FlushResult("timed out" if "timed out" in ended else status, errors=dict(errors))
+
+    def wait() -> FlushResult:
+        for thread in threads:
+            if thread.ident is None:  # threads can't start in an exit handler, so flush inline
+                thread.run()
+            else:
+                thread.join(remaining())
+        ended = [outcomes.get(index, "timed out") for index in range(len(threads))]
+        return FlushResult(worst_status(ended), errors=dict(errors))
+
+    return wait
+
+
+def worst_status(statuses: Collection[Status]) -> Status:
+    """Return the status of a flush, given those of its parts."""
+    if "timed out" in statuses:
+        return "timed out"
+    return "failed" if "failed" in statuses else "ok"

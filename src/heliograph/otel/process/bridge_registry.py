@@ -36,7 +36,7 @@ class ShutdownTarget(Protocol):
     def begin_ending(self, deadline: float, *, flush_given: bool) -> Callable[[], object]:
         """Start shutting down, and return a function that waits for that until `deadline`.
 
-        If `flush_given` is true, nothing else will flush the application's own providers.
+        If `flush_given` is true, nothing else will flush the application's providers or processors.
         """
         ...
 
