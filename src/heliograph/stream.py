@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Consume events as an async iterator, through a bounded buffer.
+"""Consume events with `async for` or `for`, through a bounded buffer.
 
     async with heliograph.stream.events("shop.order.placed") as placed:
         async for snapshot in placed:
             print(snapshot.measurements, snapshot.metadata)
 
 Emitters can run in any thread and never block. If the buffer is full, the oldest snapshot is
-dropped and counted. The reader can be an asyncio or Trio task.
+dropped and counted. The reader can be an asyncio or Trio task, or a thread that uses `with` and
+`for`.
 
 Implementation notes:
 
@@ -28,7 +29,9 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
+from queue import Empty, SimpleQueue
 from threading import RLock, get_ident
 from typing import Any, Final, Self, TypeAlias
 
@@ -37,7 +40,7 @@ from heliograph._argument_checks import NameOrHandle, check_name, resolve_events
 from heliograph._core.context import with_bound
 from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import record
-from heliograph._util.async_waiting import pause, signal
+from heliograph._util.async_waiting import pause, running, signal
 from heliograph.events import (
     POLLER_FAILURE,
     STREAM_OVERFLOW,
@@ -54,6 +57,9 @@ __all__ = ["Snapshot", "Stream", "events"]
 
 # A reader that never has to wait would otherwise starve the other tasks.
 _MAX_READS_WITHOUT_YIELD: Final = 64
+# Ctrl-C doesn't wake a blocked reader on Windows, or if another thread receives the signal. It can
+# also interrupt an emitter that was about to wake the reader.
+_MAX_BLOCKING_WAIT_S: Final = 0.25
 
 # Looking up the exact type is faster than `isinstance`, and covers almost all values.
 _CONTAINERS: Final = frozenset({dict, list, set})
@@ -262,13 +268,27 @@ class _Buffer:
             if self.wake is wake:
                 self.wake = None
 
+    def block_until_ready(self) -> None:
+        """Block until an event arrives, the stream closes or a short timeout expires."""
+        # Unlike `threading.Event.set`, `put` can't deadlock in a signal handler.
+        wakeups: SimpleQueue[None] = SimpleQueue()
+        wake = partial(wakeups.put, None)
+        try:
+            if self.add_waiter(wake):
+                with suppress(Empty):
+                    wakeups.get(timeout=_MAX_BLOCKING_WAIT_S)
+        finally:
+            self.remove_waiter(wake)
+
 
 class Stream:
-    """An async iterator of event snapshots, as returned by `events`.
+    """An iterator of event snapshots, for `async for` or a blocking `for`, as returned by `events`.
 
-    The stream receives events from its creation until it is closed by `async with`, by `close`, or
-    by garbage collection. Buffered snapshots can still be read after it is closed. Only one task
-    may read at a time.
+    The stream receives events from its creation until it is closed by `with` or `async with`, by
+    `close`, or by garbage collection. Iteration ends once it is closed and its buffer is empty.
+
+    Reading raises `RuntimeError` while another task or thread is waiting for the stream. So does a
+    blocking `for` over an open stream in a thread that runs an event loop.
 
     Attributes:
         name: The name that identifies the stream in `heliograph.stream.overflow` events.
@@ -280,7 +300,7 @@ class Stream:
         "__weakref__",
         "_buffer",
         "_finalizer",
-        "_reading",
+        "_reader",
         "_reads",
         "capacity",
         "events",
@@ -302,7 +322,7 @@ class Stream:
         self.name: str = f"events-{next(_stream_ids)}" if name is None else name
         self.events: tuple[str, ...] = tuple(dict.fromkeys(map(check_name, resolve_events(names))))
         self.capacity: int = capacity
-        self._reading = False
+        self._reader: object = None  # identifies the read in progress
         self._reads = 0
         self._buffer = buffer = _Buffer(telemetry, self.name, self.events, capacity, guard)
         detach: Callable[[], None]
@@ -351,12 +371,9 @@ class Stream:
         return self
 
     async def __anext__(self) -> Snapshot:
-        if self._reading:
-            raise RuntimeError(
-                f"another task is reading the stream {self.name!r}; open one stream for each reader"
-            )
-        self._reading = True
+        reader = object()
         try:
+            self._begin_read(reader)
             self._reads += 1
             if self._reads > _MAX_READS_WITHOUT_YIELD:
                 self._reads = 0
@@ -376,7 +393,51 @@ class Stream:
                     finally:
                         self._buffer.remove_waiter(wake)
         finally:
-            self._reading = False
+            self._end_read(reader)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *exc: object) -> None:
+        self.close()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Snapshot:
+        # Raise even if a snapshot is buffered, so that the mistake doesn't depend on timing.
+        if not self.closed and _is_loop_running():
+            raise RuntimeError(
+                f"`for` over the stream {self.name!r} would block the event loop; use `async for`"
+            )
+        reader = object()
+        try:
+            self._begin_read(reader)
+            while True:
+                closed = self.closed  # read first, so that events just before a close aren't lost
+                snapshot = self._buffer.take()
+                if snapshot is not None:
+                    return snapshot
+                if closed:
+                    raise StopIteration
+                self._buffer.block_until_ready()
+        finally:
+            self._end_read(reader)
+
+    def _begin_read(self, reader: object) -> None:
+        """Admit one reader. Call this inside `try`, so that Ctrl-C can't skip `_end_read`."""
+        with self._buffer.lock:
+            if self._reader is None:
+                self._reader = reader
+                return
+        raise RuntimeError(
+            f"another task or thread is reading the stream {self.name!r}; "
+            "open one stream for each reader"
+        )
+
+    def _end_read(self, reader: object) -> None:
+        if self._reader is reader:
+            self._reader = None
 
     def __repr__(self) -> str:
         subscribed = ", ".join(self.events) or "every event"
@@ -415,6 +476,14 @@ def events(
     return Stream(names, capacity, name, default() if telemetry is None else telemetry)
 
 
+def _is_loop_running() -> bool:
+    try:
+        running()
+    except RuntimeError:
+        return False
+    return True
+
+
 def _close(buffer: _Buffer, detach: Callable[[], None]) -> None:
     detach()
     buffer.close()
@@ -438,6 +507,7 @@ def _close_inherited_streams() -> None:
         buffer = stream._buffer
         buffer.lock = RLock()  # another thread of the parent may have held this lock
         buffer.wake = None
+        stream._reader = None
         buffer.end_overflow()  # leave unreported drops to the parent
         stream.close()
 
