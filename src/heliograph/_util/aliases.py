@@ -134,10 +134,36 @@ def _translate_arguments(
                 )
         for name in required_names:
             if name not in positional and name not in kwargs:
+                _reject_unknown_keywords(description, signature, kwargs)
                 raise TypeError(f"{description} missing required argument: {name!r}")
-        return function(*args, **kwargs)
+        try:
+            return function(*args, **kwargs)
+        except TypeError:
+            _reject_unknown_keywords(description, signature, kwargs)
+            raise
 
     return call_with_current_names
+
+
+def _reject_unknown_keywords(
+    description: str, signature: inspect.Signature, keywords: Mapping[str, object]
+) -> None:
+    """Raise a `TypeError` with a hint for an unknown keyword. Only failed calls pay for this."""
+    from difflib import get_close_matches  # slow to import
+
+    known = []
+    for name, parameter in signature.parameters.items():
+        if parameter.kind is Parameter.VAR_KEYWORD:
+            return
+        is_keyword = parameter.kind in {Parameter.POSITIONAL_OR_KEYWORD, Parameter.KEYWORD_ONLY}
+        if is_keyword and name != "self" and not isinstance(parameter.default, Alias):
+            known.append(name)
+    for name in keywords:
+        if name not in known:
+            nearest = get_close_matches(name, known, n=1)
+            fix = f"did you mean {nearest[0]!r}?" if nearest else f"it takes {', '.join(known)}"
+            message = f"{description} got an unexpected keyword argument {name!r}; {fix}"
+            raise TypeError(message) from None
 
 
 def _is_called_by_replace() -> bool:
