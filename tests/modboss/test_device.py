@@ -7,7 +7,7 @@ import asyncio
 import datetime as dt
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import nullcontext
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
 from functools import partial
 from inspect import signature
 from typing import Any
@@ -532,3 +532,30 @@ def test_ignore_rule_for_an_unknown_name_logs_a_warning(caplog: pytest.LogCaptur
 @pytest.mark.parametrize("device_class", [Device, AsyncDevice])
 def test_signature_lists_the_constructor_parameters(device_class: type) -> None:
     assert list(signature(device_class).parameters)[:4] == ["schema", "where", "device_id", "name"]
+
+
+class TestWrongContextManager:
+    class Tank(Schema):
+        level = holding_register(0)
+
+    def test_async_with_on_a_device_names_the_async_device(self) -> None:
+        async def enter(device: Any) -> None:
+            async with device:
+                pass
+
+        with (
+            Device(self.Tank, Tcp("127.0.0.1")) as device,
+            pytest.raises(TypeError, match="use AsyncDevice"),
+        ):
+            asyncio.run(enter(device))
+
+    def test_with_on_an_async_device_names_the_device(self) -> None:
+        with pytest.raises(TypeError, match="use Device"), AsyncDevice(self.Tank, Tcp("127.0.0.1")):
+            pass
+
+    def test_each_class_is_only_one_kind_of_context_manager(self) -> None:
+        # Dependency injection libraries choose between `with` and `async with` in this way.
+        assert issubclass(Device, AbstractContextManager)
+        assert not issubclass(Device, AbstractAsyncContextManager)
+        assert issubclass(AsyncDevice, AbstractAsyncContextManager)
+        assert not issubclass(AsyncDevice, AbstractContextManager)
