@@ -19,6 +19,7 @@ from heliograph.modboss import (
     Schema,
     SchemaError,
     VerifyError,
+    coil,
     encode,
     holding_register,
     write,
@@ -158,3 +159,37 @@ def test_part_returns_the_options_of_a_bit_mapping(
     assert definition.items() <= found.items()
     own = Schema.from_mappings("S", [{**place, **found, "mode": "rw"}]).mappings["x"]
     assert (own.address_count, own.shares) == (options.get("count", 1), True)
+
+
+def test_boolean_with_a_bit_reads_and_writes_only_that_bit() -> None:
+    class Valve(Schema):
+        is_open = holding_register(5, "boolean", bit=0, mode="rw")
+        alarm = holding_register(5, "boolean", bit=3)
+
+    virtual = VirtualDevice(Valve, raw={"holding_register": {5: [0b1010]}})
+    with VirtualServer(virtual) as server, Device(Valve, server.transport) as valve:
+        assert valve.read("is_open") is False
+        assert valve.read("alarm") is True
+        valve.write({"is_open": True})
+
+        assert valve.read("is_open") is True
+        assert valve.read("alarm") is True
+
+
+@pytest.mark.parametrize(
+    ("field", "codec", "options"),
+    [
+        (holding_register, "boolean", {"bit": (1, 3)}),
+        (holding_register, "boolean", {"bit": 1, "enum": {0: "off", 1: "on"}}),
+        (holding_register, "boolean", {"bit": 16}),
+        (holding_register, "float32", {"bit": 1}),
+        (coil, "boolean", {"bit": 0}),
+    ],
+)
+def test_bit_that_is_not_a_boolean_of_a_register_is_rejected(
+    field: Any, codec: str, options: dict[str, Any]
+) -> None:
+    with pytest.raises(SchemaError, match="bit"):
+
+        class Valve(Schema):
+            state = field(5, codec, **options)

@@ -295,3 +295,15 @@ assert_type(Device(Thermostat, ModbusSerialClient("/dev/ttyUSB0")), Device[Therm
 assert_type(AsyncDevice(Thermostat, AsyncModbusTcpClient("127.0.0.1")), AsyncDevice[Thermostat])
 assert_type(AsyncDevice(Thermostat, ModbusTcpClient("127.0.0.1")), AsyncDevice[Thermostat])
 Link(AsyncModbusTcpClient("127.0.0.1"))
+
+
+async def context_managers(blocking: Device[Thermostat], other: AsyncDevice[Thermostat]) -> None:
+    async with blocking:  # error
+        pass
+    with other:  # error
+        pass
+
+
+assert_type(holding_register(5, "boolean", bit=3), Field[bool])
+assert_type(holding_register(5, "boolean", bit=3, missing=0xFFFF), Field[bool | None])
+holding_register(5, "boolean", bit=(1, 3))  # error

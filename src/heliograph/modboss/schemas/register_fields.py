@@ -322,7 +322,7 @@ class RegisterFields:
     def __call__(
         self,
         address: Address,
-        codec: IntName | None = None,
+        codec: IntName | Literal["boolean"] | None = None,
         *,
         bit: int,
         **options: Unpack[OrderedFieldOptions],
@@ -366,7 +366,7 @@ class RegisterFields:
     def __call__(
         self,
         address: Address,
-        codec: IntName | None = None,
+        codec: IntName | Literal["boolean"] | None = None,
         *,
         bit: int,
         missing: Missing,
