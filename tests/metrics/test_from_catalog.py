@@ -12,6 +12,7 @@ import pytest
 
 from heliograph import Error, Ok, Telemetry
 from heliograph.catalog import Catalog, CatalogError, load, load_text
+from heliograph.catalog.checks.lint import lint
 from heliograph.catalog.exported import metric_attributes, otel_instrument, value_type
 from heliograph.catalog.find import load_installed
 from heliograph.catalog.metric_defaults import BYTES, default_buckets
@@ -292,3 +293,31 @@ def test_histogram_with_negative_bounds_is_not_made_exponential() -> None:
     definitions = from_catalog(catalog, exponential=True)
     exponential = {definition.name for definition in definitions if definition.exponential}
     assert exponential == {"shop.sizes", "shop.grown"}
+
+
+def test_counter_with_a_measurement_logs_the_linters_advice_once(
+    caplog: pytest.LogCaptureFixture,
+) -> None:
+    text = """
+    catalog: billing
+    version: 0.1.0
+    brief: Billing
+    fields:
+      amount: {type: int, unit: "{cent}", brief: Amount paid}
+    events:
+      billing.paid: {brief: A payment, measurements: [amount]}
+    metrics:
+      billing.revenue: {brief: Money, instrument: counter, event: billing.paid, measurement: amount}
+      billing.payments: {brief: Payments, instrument: counter, event: billing.paid}
+      billing.amount: {brief: Money, instrument: sum, event: billing.paid, measurement: amount}
+    """
+    document = load_text(text)
+    (advice,) = [finding.message for finding in lint(document) if finding.rule == "metric-counter"]
+
+    from_catalog(Catalog([document]))
+    revenue, _, _ = from_catalog(Catalog([load_text(text)]))
+
+    (record,) = caplog.records
+    assert record.levelname == "WARNING"
+    assert advice in record.getMessage()
+    assert revenue.instrument == "counter"

@@ -35,7 +35,7 @@ def warn_about_unresolved_references(documents: Iterable[Document]) -> None:
         summary = f"Catalog {document.name!r} has unresolved references to other catalogs"
         if stale.disabled_metrics:
             summary += f", so these metrics are disabled: {', '.join(stale.disabled_metrics)}"
-        _warn_once("\n".join([summary, *map(str, stale.unresolved)]))
+        warn_once("\n".join([summary, *map(str, stale.unresolved)]))
 
 
 def warn_about_unsafe_declarations(documents: Iterable[Document]) -> None:
@@ -43,9 +43,10 @@ def warn_about_unsafe_declarations(documents: Iterable[Document]) -> None:
     for document in documents:
         if problems := [str(unsafe.problem) for unsafe in document.unsafe_declarations]:
             summary = f"Catalog {document.name!r} would export sensitive or wrong values"
-            _warn_once("\n".join([summary, *problems]))
+            warn_once("\n".join([summary, *problems]))
 
 
 @cache  # several consumers in one process load the same catalog
-def _warn_once(message: str) -> None:
+def warn_once(message: str) -> None:
+    """Log a warning about a catalog, unless this process has already logged it."""
     _log.warning("%s", message)
