@@ -124,6 +124,8 @@ def _generator_command(
             document = find.load_one(catalog)
             output_kind = "plain_alerts" if plain else output_kind
             files = _render_or_fail(ctx, output_kind, document, target or Path(), licence)
+            if kind == "alerts":
+                _warn_about_alerts(document, _find_valid_project())
         emit_files(ctx, output, files, check=check, printing=catalog is not None and target is None)
 
     metavar = "DIR" if kind == "weaver" else "FILE"
@@ -163,6 +165,28 @@ def _render_or_fail(
     except ValueError as error:
         # The catalog is valid, but two of its names collide in the generated output.
         output_of(ctx).fail(ctx, ExitCode.INVALID, f"{document.file}: {error}")
+
+
+def _warn_about_alerts(document: Document, settings: Project | None) -> None:
+    """Print the linter's findings about alerts. Its errors don't fail the command either."""
+    from heliograph.catalog.checks.lint import lint
+
+    output = output_of(click.get_current_context())
+    ignored = set(settings.ignore if settings is not None else ())
+    for finding in lint(document):
+        is_ignored = finding.rule in ignored or f"{finding.rule}:{finding.subject}" in ignored
+        if finding.rule.startswith("alert-") and finding.level != "info" and not is_ignored:
+            location = finding.where or document.file
+            output.note(f"{location}: warning: {finding.message} [{finding.rule}]")
+
+
+def _find_valid_project() -> Project | None:
+    from heliograph.catalog import project_settings
+
+    try:
+        return project_settings.find()
+    except project_settings.ProjectError:
+        return None  # a command that names its catalog works without the project
 
 
 _LICENCE: Final = click.option(
@@ -339,4 +363,6 @@ def _render_project(
                     )
                     raise click.UsageError(msg)
                 files.update(rendered)
+                if kind == "alerts":
+                    _warn_about_alerts(document, settings)
     return files
