@@ -261,6 +261,27 @@ def test_series_is_one_row(row: tuple[str, ...], expected: tuple[str, ...]) -> N
     assert row == expected
 
 
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        (1234.5, "1234.5"),
+        (230.4499969482422, "230.45"),  # 230.45 as a float32
+        (-123456.78, "-123456.8"),
+        (0.1 + 0.2, "0.3"),
+        (9999999.6, "10000000"),
+        (123456789.4, "123456789"),
+        (2**60, "1152921504606846976"),
+        (float("nan"), "nan"),
+    ],
+)
+def test_gauge_has_seven_significant_digits(value: float, expected: str) -> None:
+    gauge = build_metric(kind="gauge", temporality=None)
+
+    _, _, printed, _, _ = metric_row(gauge, build_number_point(value))
+
+    assert printed == expected
+
+
 # -- Buffering -------------------------------------------------------------------------------------
 
 DELAYS = FlushDelays(quiet=1, rootless_idle_s=5, max_delay_s=10)
