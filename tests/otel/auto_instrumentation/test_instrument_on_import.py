@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.otel.auto_instrumentation.stub_packages import install_instrumentation, install_library
 from tests.support.exporting import run_script
 
 pytestmark = pytest.mark.thorough
@@ -147,3 +148,68 @@ def test_imported_functions_are_rebound_without_loading_lazy_modules(collector, 
     )
 
     assert [span.name for span in collector.spans] == expected
+
+
+def configure_and_import(directory, library):
+    """Return the entry points that `configure` enables, and those that the import then enables."""
+    script = f"""
+from heliograph import otel
+otel.configure("none", auto_instrument=True)
+print("---")
+import {library}
+"""
+    before, _, after = run_script(script, cwd=directory).stdout.partition("---")
+    return sorted(before.split()), sorted(after.split())
+
+
+@pytest.mark.parametrize("library", ["httpx2", "httpx99"])
+def test_second_entry_point_of_a_package_is_enabled_by_its_own_library(tmp_path, library):
+    install_library(tmp_path, library)
+    install_instrumentation(tmp_path, "httpx", "httpx", library)
+
+    before, after = configure_and_import(tmp_path, library)
+
+    assert before == []
+    assert library in after
+
+
+@pytest.mark.parametrize(
+    ("module", "name", "library"),
+    [
+        ("aiohttp_server", "aiohttp-server", "aiohttp"),
+        ("genai.openai", "openai", "openai"),
+        ("kafka", "kafka", "kafka"),
+        ("mysqlclient", "mysqlclient", "MySQLdb"),
+        ("openai_v2", "openai", "openai"),
+        ("tortoiseorm", "tortoiseorm", "tortoise"),
+    ],
+)
+def test_instrumentation_is_deferred_until_its_library_is_imported(tmp_path, module, name, library):
+    install_library(tmp_path, library)
+    install_instrumentation(tmp_path, module, name)
+
+    assert configure_and_import(tmp_path, library) == ([], [name])
+
+
+def test_entry_points_with_the_same_name_are_all_enabled(tmp_path):
+    install_library(tmp_path, "openai")
+    install_instrumentation(tmp_path, "openai_v2", "openai")
+    install_instrumentation(tmp_path, "genai.openai", "openai")
+
+    assert configure_and_import(tmp_path, "openai") == ([], ["openai", "openai"])
+
+
+@pytest.mark.parametrize(
+    ("module", "name", "namesake"),
+    [
+        ("aws_lambda", "aws-lambda", "aws"),
+        ("exceptions", "exceptions", "exceptions"),
+        ("langchain", "langchain", "langchain"),  # it patches langchain_core
+        ("openai_agents", "openai_agents", "openai"),
+    ],
+)
+def test_unknown_instrumentation_does_not_wait_for_a_namesake(tmp_path, module, name, namesake):
+    install_library(tmp_path, namesake)
+    install_instrumentation(tmp_path, module, name)
+
+    assert configure_and_import(tmp_path, namesake) == ([name], [])

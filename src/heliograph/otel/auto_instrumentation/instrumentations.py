@@ -52,10 +52,9 @@ _APPLICATION_CLASSES: Final = {
 }
 
 _MODULE_PREFIX: Final = "opentelemetry.instrumentation."
-# Library module -> its instrumentation's module, where `LIBRARIES` lacks that pair.
-_MORE_LIBRARIES: Final = {"aiohttp": "aiohttp-server", "kafka": "kafka", "sqlite3": "sqlite3"}
 _DJANGO_HANDLERS: Final = "django.core.handlers.base"
-# The instrumentations that are deferred until their library is imported, by name.
+# The instrumentations that are deferred until their library is imported. They are keyed by their
+# object reference, because two packages may use the same name.
 _deferred: Final[dict[str, EntryPoint]] = {}
 
 _INSTRUMENTATION_ONLY_VARIABLES: Final = (
@@ -131,11 +130,11 @@ def _defer(entry: EntryPoint, transport_spans: bool) -> bool:
         # instrumentor doesn't exist yet. The hook on the instrumentation's module runs later.
         module = sys.modules.get(entry.module)
         is_loadable = module is None or hasattr(module, entry.attr)
-        if is_loadable and _deferred.pop(entry.name, None) is not None:
+        if is_loadable and _deferred.pop(entry.value, None) is not None:
             _enable(entry, [], transport_spans)
 
-    if entry.name not in _deferred:
-        _deferred[entry.name] = entry
+    if entry.value not in _deferred:
+        _deferred[entry.value] = entry
         if entry.name == "django":
             register_post_import_hook(partial(_before_django_middleware, enable), _DJANGO_HANDLERS)
         else:
@@ -162,16 +161,23 @@ def _django_lacks_settings() -> bool:
 
 
 def _libraries_of(entry: EntryPoint) -> list[str]:
-    """Return the top-level modules that an instrumentation is for, or nothing if it is unknown."""
+    """Return the top-level modules that an instrumentation is for, or nothing if it is unknown.
+
+    A name alone doesn't identify a library: `exceptions` may be a module of the application, and
+    `langchain` patches `langchain_core`. Waiting for such a module would silently lose telemetry.
+    """
     if not entry.module.startswith(_MODULE_PREFIX):
         return []
-    name = entry.module.removeprefix(_MODULE_PREFIX).partition(".")[0].replace("_", "-")
+    name = entry.module.removeprefix(_MODULE_PREFIX).partition(".")[0]
     # A submodule's hook would run before the submodule is an attribute of its package.
-    return [
-        module
-        for module, instrumentation in (*LIBRARIES.items(), *_MORE_LIBRARIES.items())
-        if instrumentation == name and "." not in module
-    ]
+    modules = {
+        module.partition(".")[0]
+        for module, instrumentation in LIBRARIES.items()
+        if module == entry.name or instrumentation == name.replace("_", "-")
+    }
+    if modules or name in sys.stdlib_module_names:
+        modules.add(entry.name)  # a package may have an entry point for each of several libraries
+    return sorted(filter(str.isidentifier, modules))
 
 
 def _before_django_middleware(enable: Callable[[], None], handlers: Any) -> None:
