@@ -5,13 +5,21 @@ from __future__ import annotations
 
 import sys
 import sysconfig
+from functools import partial
+from importlib.metadata import distributions
 from types import ModuleType
 
 import pytest
 from fastapi import FastAPI
 
+from heliograph.apps.doctor import examination
 from heliograph.otel.auto_instrumentation import missing_instrumentations
 from heliograph.otel.auto_instrumentation.instrumentations import _instrument
+from tests.otel.auto_instrumentation.stub_packages import (
+    install_distribution,
+    install_instrumentation,
+    install_library,
+)
 from tests.support.exporting import run_script
 
 SERVICE = """
@@ -167,3 +175,107 @@ def test_mysql_connector_is_recognized_by_its_namespace_package(is_connector_imp
     packages = missing_instrumentations._imported_packages(application)
 
     assert ("mysql.connector" in packages) == is_connector_imported
+
+
+def warnings_after(imports, directory, **variables):
+    """Return what a service with these imports logs."""
+    configure = "from heliograph import otel; otel.configure('none', auto_instrument=True).flush()"
+    return run_script(f"{imports}\n{configure}", cwd=directory, **variables).stderr
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(("library", "package"), [("openai", "genai-openai"), ("httpx2", "httpx")])
+def test_advice_names_the_current_package(tmp_path, library, package):
+    install_library(tmp_path, library)
+
+    logged = warnings_after(f"import {library}", tmp_path)
+
+    assert f"opentelemetry-instrumentation-{package}" in logged.split()
+
+
+@pytest.mark.thorough
+def test_library_name_disables_the_advice(tmp_path):
+    install_library(tmp_path, "openai")
+
+    logged = warnings_after(
+        "import openai", tmp_path, OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="openai"
+    )
+
+    assert "openai" not in logged
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("module", ["genai.openai", "other_maker"])
+def test_any_entry_point_with_the_name_of_a_library_instruments_it(tmp_path, module):
+    install_library(tmp_path, "openai")
+    install_instrumentation(tmp_path, module, "openai")
+
+    assert "openai" not in warnings_after("import openai", tmp_path)
+
+
+@pytest.mark.thorough
+def test_version_conflict_of_another_makers_package_is_reported(tmp_path):
+    install_library(tmp_path, "openai")
+    install_instrumentation(tmp_path, "other_maker", "openai", dependencies=["openai < 1"])
+
+    logged = warnings_after("import openai", tmp_path)
+
+    assert logged.count("openai is not instrumented") == 1, logged
+    assert "opentelemetry-instrumentation-other-maker" in logged
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("module", "is_reported"), [("applications", True), ("middleware.opentelemetry", False)]
+)
+def test_starlette_is_reported_unless_its_own_middleware_is_imported(tmp_path, module, is_reported):
+    pytest.importorskip(f"starlette.{module}")
+
+    logged = warnings_after(f"import starlette.{module}", tmp_path)
+
+    assert ("opentelemetry-instrumentation-starlette" in logged) == is_reported, logged
+
+
+@pytest.fixture
+def diagnose(tmp_path, monkeypatch):
+    """A function that returns the doctor's findings by library, for `tmp_path` only."""
+    monkeypatch.syspath_prepend(tmp_path)
+    installed = partial(distributions, path=[str(tmp_path)])
+    monkeypatch.setattr(missing_instrumentations, "distributions", installed)
+    monkeypatch.setenv("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "*")  # loading them is slow
+    return lambda: {finding.subject: finding for finding in examination._check_libraries()}
+
+
+@pytest.mark.parametrize(
+    ("requirements", "is_reported"),
+    [
+        pytest.param({"shop": ["heliograph[otel]>=0.7", "pika"]}, True, id="application"),
+        pytest.param({"shop": ["Heliograph @ file:///src", "pika>=1"]}, True, id="from a URL"),
+        pytest.param({"shop": ["heliograph", "pika"], "plugin": ["pika"]}, True, id="both"),
+        pytest.param({"shop": ["heliograph", "plugin"], "plugin": ["pika"]}, False, id="indirect"),
+        pytest.param({"plugin": ["heliograph; extra == 'otel'", "pika"]}, False, id="optional"),
+    ],
+)
+def test_doctor_reports_the_requirements_of_an_installed_application(
+    tmp_path, diagnose, requirements, is_reported
+):
+    install_library(tmp_path, "pika")
+    for name, requires in requirements.items():
+        install_distribution(tmp_path, name, requires)
+
+    assert ("pika" in diagnose()) == is_reported
+
+
+def test_doctor_accepts_any_entry_point_with_the_name_of_a_library(tmp_path, diagnose):
+    install_library(tmp_path, "openai")
+    install_library(tmp_path, "pika")
+    install_instrumentation(tmp_path, "other_maker", "openai")
+
+    assert set(diagnose()) == {"pika"}
+
+
+def test_doctor_names_starlettes_middleware_as_an_exception(tmp_path, diagnose, monkeypatch):
+    monkeypatch.delitem(sys.modules, "starlette.middleware.opentelemetry", raising=False)
+    (install_distribution(tmp_path, "starlette") / "top_level.txt").write_text("starlette")
+
+    assert "OpenTelemetryMiddleware" in diagnose()["starlette"].text

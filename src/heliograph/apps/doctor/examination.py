@@ -45,6 +45,8 @@ def _check_libraries() -> Iterator[Finding]:
         return
     for library, package in missing_instrumentations.missing_installed_packages():
         text = "not observed by auto_instrument=True"
+        if library == "starlette":  # with both, each request would have two traces
+            text += ", unless the application uses Starlette's OpenTelemetryMiddleware"
         yield Finding(
             "library", library, "absent", text, f'pip install "heliograph[otel]" {package}'
         )

@@ -11,7 +11,7 @@ import logging
 import os
 import sys
 from collections.abc import Container, Iterator
-from importlib.metadata import Distribution, distributions
+from importlib.metadata import Distribution, distributions, entry_points
 from importlib.util import find_spec
 from types import FunctionType, ModuleType
 from typing import Any, Final
@@ -42,9 +42,10 @@ LIBRARIES: Final = {
     "flask": "flask",
     "grpc": "grpc",
     "httpx": "httpx",
+    "httpx2": "httpx",
     "kafka": "kafka-python",
     "mysql.connector": "mysql",
-    "openai": "openai-v2",
+    "openai": "genai-openai",  # OpenTelemetry's own list still has the superseded `openai-v2`
     "pika": "pika",
     "psycopg": "psycopg",
     "psycopg2": "psycopg2",
@@ -134,22 +135,23 @@ def _inspect_imports() -> None:
     loaded = LIBRARIES.keys() & sys.modules.copy().keys()
     if not version_conflicts and all(_is_instrumented(library, ()) for library in loaded):
         return
-    disabled = os.environ.get("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "").split(",")
-    disabled_names = {name.strip().replace("_", "-") for name in disabled}
+    excluded = os.environ.get("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "").split(",")
+    disabled = {name.strip().replace("_", "-") for name in excluded}
     imported = _imported_libraries()
     for library in imported:
         name = LIBRARIES[library]
         package = _PACKAGE_PREFIX + name
-        reason = version_conflicts.pop(package, None)
-        if reason is not None:
-            _log.warning(
-                "%s is not instrumented: its instrumentation %s. Try upgrading: "
-                "pip install --upgrade opentelemetry-sdk opentelemetry-exporter-otlp-proto-http %s",
-                library,
-                reason,
-                package,
-            )
-        if disabled_names.isdisjoint({name, "*"}) and not _is_instrumented(library, imported):
+        others = _packages_with_entry_point(library) if version_conflicts else ()
+        for candidate in (package, *others):
+            if reason := version_conflicts.pop(candidate, None):
+                _log.warning(
+                    "%s is not instrumented: its instrumentation %s. Try upgrading: pip install "
+                    "--upgrade opentelemetry-sdk opentelemetry-exporter-otlp-proto-http %s",
+                    library,
+                    reason,
+                    candidate,
+                )
+        if disabled.isdisjoint({name, library, "*"}) and not _is_instrumented(library, imported):
             _findings.missing.setdefault(package)
 
 
@@ -169,20 +171,27 @@ def missing_installed_packages() -> Iterator[tuple[str, str]]:
     """Yield each installed but uninstrumented library, with the package that it needs.
 
     Dependencies of other packages are skipped, because the application may not use them directly.
+    A package that requires heliograph counts as the application.
     """
-    required: set[str] = set()
+    direct: set[str] = set()
+    indirect: set[str] = set()
     # `packages_distributions` would fail as a whole if one distribution has no metadata.
     installed: dict[str, set[str]] = {}
     for distribution in distributions():
         if (package := distribution_name(distribution)) is None:
             continue
         requirements = distribution.requires or ()
-        required.update(normalize_name(line) for line in requirements if "extra ==" not in line)
+        required = {normalize_name(line) for line in requirements if "extra ==" not in line}
+        if "heliograph" in required:
+            direct |= required
+        else:
+            indirect |= required
         for module in _top_level_modules(distribution):
             installed.setdefault(module, set()).add(normalize_name(package))
+    indirect -= direct
     for library, name in LIBRARIES.items():
         packages = installed.get(library.partition(".")[0])
-        if packages and packages.isdisjoint(required) and not _is_instrumented(library, installed):
+        if packages and packages.isdisjoint(indirect) and not _is_instrumented(library, installed):
             yield library, _PACKAGE_PREFIX + name
 
 
@@ -196,9 +205,18 @@ def _top_level_modules(distribution: Distribution) -> set[str]:
 def _is_instrumented(library: str, present: Container[str]) -> bool:
     if library == "fastapi" and find_spec("fastapi.telemetry") is not None:
         return True  # newer versions have built-in telemetry
+    if library == "starlette" and "starlette.middleware.opentelemetry" in sys.modules:
+        return True  # the application uses Starlette's own middleware
     if any(other in present for other in _COVERED_BY.get(library, ())):
         return True
-    return installed_version(_PACKAGE_PREFIX + LIBRARIES[library]) is not None
+    recommended = _PACKAGE_PREFIX + LIBRARIES[library]
+    return bool(installed_version(recommended) or _packages_with_entry_point(library))
+
+
+def _packages_with_entry_point(library: str) -> set[str]:
+    """Return the packages, from any maker, whose instrumentation is named after a library."""
+    entries = entry_points(group="opentelemetry_instrumentor", name=library)
+    return {distribution_name(entry.dist) or entry.name for entry in entries}
 
 
 def _imported_libraries() -> set[str]:
