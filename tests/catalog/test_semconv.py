@@ -4,7 +4,9 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import pkgutil
+import re
 
 import pytest
 
@@ -53,3 +55,33 @@ def test_every_name_of_the_installed_conventions_is_known(package: str) -> None:
     unknown = {name for name in names if semconv.load().attribute_type(name) is None}
 
     assert unknown == set()
+
+
+def deprecation_notes(package: str) -> dict[str, str]:
+    """Return the installed conventions' note for each deprecated attribute or metric."""
+    parent = importlib.import_module(f"opentelemetry.semconv._incubating.{package}")
+    notes = {}
+    for module in pkgutil.iter_modules(parent.__path__):
+        source = inspect.getsource(importlib.import_module(f"{parent.__name__}.{module.name}"))
+        notes.update(re.findall(r'"([\w.]+)"\s*\)?\n"""\nDeprecated: (.*)', source))
+    return notes
+
+
+@pytest.mark.parametrize("package", ["attributes", "metrics"])
+def test_names_that_only_moved_to_another_repository_are_not_deprecated(package: str) -> None:
+    notes = deprecation_notes(package)
+    moved = {name for name, note in notes.items() if note.startswith("Moved to")}
+
+    assert moved
+    assert moved.isdisjoint(getattr(semconv.load(), f"deprecated_{package}"))
+
+
+def test_attribute_that_was_renamed_before_it_moved_has_its_replacement() -> None:
+    replacements = {
+        name: match[1]
+        for name, note in deprecation_notes("attributes").items()
+        if (match := re.match(r"Replaced by `(.+?)`, which has moved", note))
+    }
+
+    assert replacements["gen_ai.system"] == "gen_ai.provider.name"
+    assert replacements.items() <= semconv.load().deprecated_attributes.items()

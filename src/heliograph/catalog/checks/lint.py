@@ -289,7 +289,7 @@ def _lint_attribute(document: Document, field: FieldSpec, name: str) -> Iterator
     if standard_type is not None:
         replacement = conventions.deprecated_attributes.get(name)
         if replacement is not None:
-            fix = f"use {replacement}" if replacement else "it has no replacement"
+            fix = f"use {replacement}" if replacement else "check them for a replacement"
             message = f"the semantic conventions deprecated the attribute {name!r}; {fix}"
             yield "attribute-deprecated", name, message, where
         exported = attribute_type(field)

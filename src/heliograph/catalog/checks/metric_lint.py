@@ -130,7 +130,7 @@ def _lint_metric_name(document: Document, metric: MetricSpec) -> Iterator[RawFin
     if name in conventions.metrics:
         replacement = conventions.deprecated_metrics.get(name)
         if replacement is not None:
-            fix = f"use {replacement}" if replacement else "it has no replacement"
+            fix = f"use {replacement}" if replacement else "check them for a replacement"
             message = f"the semantic conventions deprecated the metric {name!r}; {fix}"
             yield "metric-deprecated", name, message, where
         # A name defined by the semantic conventions is exempt from the remaining rules.
