@@ -29,7 +29,7 @@ from opentelemetry import trace
 from opentelemetry._logs import set_logger_provider
 from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
-from opentelemetry.sdk._logs import LoggerProvider, LoggingHandler
+from opentelemetry.sdk._logs import LoggerProvider
 from opentelemetry.sdk._logs.export import SimpleLogRecordProcessor
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -43,6 +43,7 @@ CONFIGURE = "from heliograph import otel; otel.configure(auto_instrument=True, e
 INSTRUMENT = f"""{SDK}
 import logging
 from heliograph import otel
+from opentelemetry.instrumentation.logging.handler import LoggingHandler
 logging.getLogger().addHandler(LoggingHandler())
 otel.instrument(signals=["traces", "logs"])
 """
