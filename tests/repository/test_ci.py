@@ -32,15 +32,8 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     directory = root / ".ci"
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
-    commands = [
-        "apt-get",
-        "dpkg-query",
-        "engines",
-        "make",
-        "recipes",
-        "victoria-metrics",
-        "vmalert",
-    ]
+    commands = ["apt-get", "dpkg-query", "make", "victoria-metrics", "vmalert"]
+    commands += ["engines", "recipes"]
     commands += ["counts", "test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
     for name, script in (dict.fromkeys(commands, "") | {"sudo": 'exec "$@"'} | scripts).items():
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")
