@@ -120,6 +120,17 @@ def test_loop_ends_in_a_child_that_was_forked_while_a_thread_was_reading(
     assert run_in_child(partial(read_all, stream)) == 0
 
 
+@pytest.mark.usefixtures("without_timeout")
+def test_event_that_arrives_just_before_the_wait_is_not_missed(
+    stream: Stream, telemetry: Telemetry, pool: ThreadPoolExecutor
+) -> None:
+    emit(telemetry, 1)  # as if the reader had just found the buffer empty
+
+    pool.submit(stream._buffer.block_until_ready).result(WAIT_TIMEOUT_S)
+
+    assert next(stream).measurements == {"n": 1}
+
+
 def test_overflow_is_counted_at_the_gap(telemetry: Telemetry) -> None:
     with events("a.b", capacity=2, telemetry=telemetry) as stream:
         emit(telemetry, *range(5))
