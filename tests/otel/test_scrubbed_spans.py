@@ -14,6 +14,7 @@ from opentelemetry.sdk.trace.sampling import TraceIdRatioBased
 import heliograph
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
+from heliograph.otel.auto_instrumentation.added_processors import AddedProcessor
 from tests.support.exporting import run_script
 from tests.support.standalone import import_standalone, set_providers
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -114,7 +115,7 @@ def scrubbed(setup, application, monkeypatch, tmp_path):
             otel.configure(catalogs=catalog, exporters=exporters, **options)
         )
         # The global provider adds processors to this list, but can only be set once per process.
-        bridge._backend.pipeline.span_processors.append(OnStart(change))
+        bridge._backend.pipeline.span_processors.append(AddedProcessor(OnStart(change)))
 
         def flush_and_find():
             assert bridge.flush(WAIT_TIMEOUT_S)
