@@ -23,6 +23,7 @@ brief: Training a model
 spans:
   training.epoch: {brief: An epoch}
   training.step: {brief: A step}
+  training.import: {brief: An earlier run}
 metrics:
   training.steps: {instrument: counter, event: training.step.stop, brief: Steps}
   training.step.duration:
@@ -61,11 +62,12 @@ def test_copies_of_a_memory_snapshot_have_different_ids(collector):
         for _ in range(5):
             with seeded():
                 train(app.telemetry)
-                with app.telemetry.span("training.epoch").at(10**18, 10**18 + 1):
+                with app.telemetry.span("training.import").at(10**18, 10**18 + 1):
                     pass
 
     assert len({span.trace_id for span in collector.spans}) == 10
-    assert len({span.span_id for span in collector.spans}) == 15
+    live_spans = [span for span in collector.spans if span.name != "training.import"]
+    assert len({span.span_id for span in live_spans}) == 10
 
 
 def test_copies_of_a_memory_snapshot_sample_independently(monkeypatch):
