@@ -88,9 +88,11 @@ class PipelineBackend(Backend):
         return self.pipeline.resource.attributes
 
     def flush(self, timeout: float) -> FlushResult:
+        deadline = Deadline(time.monotonic() + timeout)
+        wait = self.pipeline.begin_flush(deadline)
         processors = self._added_processors() if self._is_running else []
-        wait_for_processors = begin_flush(processors, Deadline(time.monotonic() + timeout))
-        return _combine(self.pipeline.flush(timeout), wait_for_processors())
+        wait_for_processors = begin_flush(processors, deadline)
+        return _combine(wait(), wait_for_processors())
 
     def begin_shutdown(self, deadline: Deadline, *, flush_given: bool) -> Callable[[], FlushResult]:
         wait = self.pipeline.begin_shutdown(deadline)
