@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Consume events with `async for` or `for`, through a bounded buffer.
 
-    async with heliograph.stream.events("shop.order.placed") as placed:
+    from heliograph import stream
+
+    async with stream.events("shop.order.placed") as placed:
         async for snapshot in placed:
             print(snapshot.measurements, snapshot.metadata)
 

@@ -462,7 +462,7 @@ class TestHandlers:
             telemetry.attach("h", "a.b", handler)
 
         assert "handler 'h' is a coroutine or generator function" in str(caught.value)
-        assert "heliograph.stream" in str(caught.value)
+        assert "from heliograph.stream import events" in str(caught.value)
         assert telemetry.list_handlers() == []
 
     def test_class_of_callable_instances_is_rejected(self, telemetry: Telemetry) -> None:

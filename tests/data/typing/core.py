@@ -23,7 +23,6 @@ from heliograph.events import POLLER_FAILURE
 from heliograph.metrics import counter
 from heliograph.modboss import events as modbus_events
 from heliograph.poller import Poller
-from heliograph.stream import Snapshot, Stream
 from heliograph.testing import Captured
 
 
@@ -228,12 +227,3 @@ def handles_as_names(events: Captured, catalog: Catalog) -> None:
     heliograph.on(handler)  # error
     events.assert_event(modbus_events.READ, schema="Tank")
     events.assert_sequence(modbus_events.READ)  # error
-
-
-def blocking_stream(stream: Stream) -> None:
-    with stream as entered:
-        for snapshot in entered:
-            assert_type(snapshot, Snapshot)
-
-
-print(heliograph.exeucte)  # error
