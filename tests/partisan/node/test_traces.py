@@ -11,6 +11,7 @@ import pytest
 
 import heliograph
 from heliograph.catalog import Catalog, load, load_text
+from heliograph.partisan import EncodeError, Limits
 from heliograph.testing import capture
 from tests.partisan.node.support import RecordingPropagator
 from tests.support.cluster import cluster, make_node
@@ -132,6 +133,23 @@ def test_default_nodes_export_one_trace_without_extra_spans(
     assert collector.span(receiving).parent_id == parent.span_id
     in_trace = [span.name for span in collector.spans if span.trace_id == parent.trace_id]
     assert sorted(in_trace) == sorted([sending, receiving])
+
+
+@virtual_time
+async def test_call_that_its_context_makes_too_large_is_rejected_before_it_is_sent():
+    class LargeBaggage(heliograph.Propagator):
+        def inject(self, carrier):
+            carrier["baggage"] = "x" * 8_000
+
+    previous = heliograph.set_propagator(LargeBaggage())
+    try:
+        async with cluster("a", "b", limits=Limits(frame=20_000)) as (a, b):
+            b.serve("bytes", "len", len)
+            with pytest.raises(EncodeError):
+                await a.call(b.name, "bytes", "len", [bytes(15_000)])
+            assert await a.call(b.name, "bytes", "len", [bytes(10)]) == 10
+    finally:
+        heliograph.set_propagator(previous)
 
 
 @virtual_time
