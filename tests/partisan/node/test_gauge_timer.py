@@ -8,7 +8,7 @@ import pytest
 
 from heliograph import metrics
 from heliograph.catalog import load
-from heliograph.partisan import HyParView, Static
+from heliograph.partisan import ClientServer, HyParView, Static
 from heliograph.poller import Poller
 from heliograph.testing import capture
 from tests.partisan.node.support import series
@@ -82,6 +82,18 @@ async def test_metrics_that_start_late_learn_of_a_peer_that_is_down():
                 (a.name, b.name): 1
             }
             assert series(aggregate, "partisan.membership.down.count") == {(a.name,): 1}
+
+
+@virtual_time
+async def test_metrics_that_replace_others_get_the_member_counts():
+    with all_metrics() as first:
+        async with cluster("a", "b") as (a, _):
+            await wait_for_reports()
+            first.detach()
+            with all_metrics() as second:
+                await wait_for_reports()
+
+                assert series(second, "partisan.membership.member.count")[a.name, "up"] == 2
 
 
 @virtual_time
@@ -162,7 +174,9 @@ async def test_closed_inboxes_do_not_use_up_the_cardinality_limit():
 
 
 @pytest.mark.parametrize(
-    "manager", [HyParView(), Static([("b@127.0.0.1", "127.0.0.1:1")])], ids=["hyparview", "static"]
+    "manager",
+    [HyParView(), Static([("b@127.0.0.1", "127.0.0.1:1")]), ClientServer("client")],
+    ids=["hyparview", "static", "client"],
 )
 @virtual_time
 async def test_isolated_overlay_node_reports_no_neighbors(manager):
@@ -171,6 +185,16 @@ async def test_isolated_overlay_node_reports_no_neighbors(manager):
             await wait_for_reports()
 
             assert series(aggregate, NEIGHBORS) == {(a.name,): 0}
+
+
+@virtual_time
+async def test_server_without_clients_is_not_isolated():
+    with all_metrics() as aggregate:
+        async with make_node("a", manager=ClientServer("server")) as a:
+            await wait_for_reports()
+
+            assert series(aggregate, "partisan.connection.owner.count") == {(a.name,): 0}
+            assert series(aggregate, NEIGHBORS) == {}
 
 
 @virtual_time
