@@ -59,6 +59,6 @@ def test_exception_logged_after_its_span_is_correlated(collector):
     late = {
         each.attributes["exception.message"]: (each.trace_id, each.span_id)
         for each in collector.logs
-        if "exception.stacktrace" in each.attributes
+        if "exception.message" in each.attributes
     }
     assert late == {"taken": failed["GET /berth"], "no rope": failed["quay.moor"]}
