@@ -17,9 +17,9 @@ from heliograph.catalog import Catalog
 from heliograph.otel.auto_instrumentation.missing_instrumentations import warn_missing_packages
 from heliograph.otel.backends.backend import Backend
 from heliograph.otel.backends.pipeline_metrics import PipelineMetrics
-from heliograph.otel.backends.provider_backend import begin_flush, worst_status
+from heliograph.otel.backends.provider_backend import begin_flush
 from heliograph.otel.bridge_parts import BridgeParts, global_providers
-from heliograph.otel.delivery.health_reports import FlushResult, Health
+from heliograph.otel.delivery.health_reports import FlushResult, Health, worst_status
 from heliograph.otel.delivery.pipeline import Pipeline
 from heliograph.otel.logs import OwnLogging
 from heliograph.otel.metrics import warn_without_provider

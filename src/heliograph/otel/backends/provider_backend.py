@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final, Self
@@ -15,7 +15,7 @@ from opentelemetry.sdk.resources import SERVICE_NAME
 
 from heliograph.otel.backends.backend import Backend
 from heliograph.otel.bridge_parts import BridgeParts
-from heliograph.otel.delivery.health_reports import FlushResult, Status
+from heliograph.otel.delivery.health_reports import FlushResult, Status, worst_status
 from heliograph.otel.metrics import MeterBridge
 from heliograph.otel.process.deadline import Deadline
 from heliograph.otel.process.forks import register_after_fork
@@ -84,12 +84,7 @@ class ProviderBackend(Backend):
         for signal in self._global_signals:
             if not hasattr(providers[signal], "force_flush"):  # the API's proxy
                 providers[signal] = global_provider(signal)
-        return flush_providers(providers, timeout)
-
-
-def flush_providers(providers: Mapping[Signal, Any], timeout: float) -> FlushResult:
-    """Flush providers concurrently, and enforce the timeout even if they ignore it."""
-    return begin_flush(providers.items(), Deadline(time.monotonic() + timeout))()
+        return begin_flush(providers.items(), Deadline(time.monotonic() + timeout))()
 
 
 def begin_flush(
@@ -138,10 +133,3 @@ def begin_flush(
         return FlushResult(worst_status(ended), errors=dict(errors))
 
     return wait
-
-
-def worst_status(statuses: Collection[Status]) -> Status:
-    """Return the status of a flush, given those of its parts."""
-    if "timed out" in statuses:
-        return "timed out"
-    return "failed" if "failed" in statuses else "ok"
