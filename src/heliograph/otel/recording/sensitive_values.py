@@ -51,12 +51,13 @@ def remember_values(
     policy = record.policy
     values = [measurements.get(key) for key in policy.hidden_measurements(event)]
     values += [metadata.get(key) for key in policy.hidden_metadata(event)]
-    _remember(_chain_of(failure.reason if type(failure) is Error else failure), values)
+    if values or bound():
+        _remember(_chain_of(failure.reason if type(failure) is Error else failure), values)
 
 
 def sensitive_texts(exception: object = None) -> Sequence[str]:
     """Return the texts to mask for an exception or a tuple of them, and the one being handled."""
-    if exception is None and sys.exception() is None:
+    if (exception is None and sys.exception() is None) or not (_remembered or bound()):
         return ()
     chain = _chain_of(*exception if type(exception) is tuple else [exception], sys.exception())
     _remember(chain, [])
