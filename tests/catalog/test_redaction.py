@@ -418,3 +418,16 @@ def test_subclass_can_extend_the_redaction_of_text():
 
     item = {"body": "ada", "attributes": {"users": ["ada"]}}
     assert CustomSecrets().cleaned(item) == {"body": "***", "attributes": {"users": ["***"]}}
+
+
+def test_rules_that_are_skipped_for_paths_and_addresses_would_not_change_them(monkeypatch):
+    rng = random.Random(7)
+    words = ["password", "token", "Bearer", "basic", "--secret", "hunter2hunter2", "5B", "https"]
+    parts = [*words, *"_./@+-", "//"]
+    texts = ["".join(rng.choices(parts, k=rng.randint(2, 8))) for _ in range(2000)]
+    assert all(map(redaction._PATH_OR_ADDRESS.fullmatch, texts))
+    redacted = [redaction._apply_text_rules(text) for text in texts]
+
+    monkeypatch.setattr(redaction, "_PATH_OR_ADDRESS", re.compile(""))
+
+    assert [redaction._apply_text_rules(text) for text in texts] == redacted
