@@ -317,7 +317,8 @@ class FailoverSimulation(Simulation):
         wanted = [write for write in self.writes if write.name == name]
         received = [write for write in self.device.writes if write.name == name]
         for sent in received:
-            earlier = [write for write in wanted if write.at <= sent.at]
+            # A repeat that is already in progress may precede a write that has just arrived.
+            earlier = [write for write in wanted if self.device.received_at(write) <= sent.at]
             if not earlier:
                 continue
             newest = earlier[-1]

@@ -67,6 +67,10 @@ class Device:
     def executed(self, name):
         return [write.value for write in self.writes if write.name == name and write.code == 0]
 
+    def received_at(self, write):
+        """Return when a client's write, which must have a unique value, first arrived."""
+        return min((sent.at for sent in self.writes if sent.value == write.value), default=math.inf)
+
     async def serve(self, reader, writer):
         with closing(writer), suppress(EOFError, ConnectionError):
             while True:

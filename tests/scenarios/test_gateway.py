@@ -57,6 +57,13 @@ SCENARIOS = {
         Step("power_cut", clocks=["synchronized", "1970"]),
         gateways=2,
     ),
+    "write arrives during a watchdog's repeat": Scenario(
+        Step("stall", seconds=40),
+        Step("write", name="watchdog"),
+        Step("reboot", role="standby"),
+        Step("write", name="watchdog", wait=3),
+        gateways=2,
+    ),
 }
 OUTAGE_SCENARIOS = {
     "converter reports a restart with exception 10": Scenario(Step("restart", exception=10)),
