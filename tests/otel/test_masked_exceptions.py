@@ -12,6 +12,7 @@ from traceback import format_exception
 
 import pytest
 from opentelemetry.sdk.trace.sampling import ALWAYS_OFF
+from opentelemetry.trace import StatusCode, get_current_span
 
 import heliograph
 from heliograph import Error, otel
@@ -39,6 +40,9 @@ spans:
     stop: {measurements: ["fee?"], metadata: ["result?"]}
 """
 PATIENT = "ada@clinic.example"
+REPORT = "\n".join(
+    ["Summary of the visit…", *(f"Finding {n:03} is benign" for n in range(300)), "}"]
+)
 
 
 @pytest.fixture
@@ -99,7 +103,10 @@ def test_value_is_masked_for_the_providers_of_the_application(application, telem
         (4821, "card4821 expired", "***"),
         ("1 Main St\nSpringfield", "at 1 Main St\nSpringfield?", "at ***\n***?"),
         ({"to": [PATIENT], "count": 1}, f"1 of {[PATIENT]}", "1 of ['***']"),
-        ("x" * 5000 + "y", f"too long:\n{'x' * 5000}y", "***\n***"),
+        ('Ada\'s chart\n"Stable"', repr('Ada\'s chart\n"Stable"'), "'***\\n***'"),
+        ("Ann\n1 Main St", "no parcel for Ann", "***"),
+        ("settings = {\n}", "429 {'error': 'slow down'}", "429 {'error': 'slow down'}"),
+        ("+", "rhesus factor + is invalid", "***"),
         (None, "None is True", "None is True"),
         (True, "None is True", "None is True"),
         ("", "no name", "no name"),
@@ -113,6 +120,79 @@ def test_value_is_masked_in_each_form(app, collector, patient, message, expected
     attributes = collector.log("clinic.lookup.exception").attributes
     assert attributes["exception.message"] == expected
     assert attributes["exception.stacktrace"].endswith(f"\nValueError: {expected}\n")
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("patient", [REPORT, [{"text": REPORT}]], ids=["string", "nested"])
+@pytest.mark.parametrize(
+    ("message", "expected"),
+    [
+        ("upstream timed out", "upstream timed out"),
+        ("429 {'error': 'slow down'}", "429 {'error': 'slow down'}"),
+        (f"too long:\nread {REPORT!r}", "too long:\n***"),
+        ("invalid:\nat Finding 299 is benign.", "invalid:\n***"),
+        (f"can't parse {REPORT[:16]}...", "***"),
+        ("x" * 20_000, "***"),
+    ],
+    ids=["unrelated", "punctuation", "repr", "last line", "start", "too long to check"],
+)
+def test_long_value_only_masks_the_lines_that_quote_it(app, collector, patient, message, expected):
+    fail(app.telemetry, ValueError(message), patient)
+    app.flush()
+
+    attributes = collector.log("clinic.lookup.exception").attributes
+    assert attributes["exception.message"] == expected
+    assert attributes["exception.stacktrace"].endswith(f"\nValueError: {expected}\n")
+
+
+def test_long_value_is_not_retained(app):
+    error = fail(app.telemetry, TimeoutError("timed out"), REPORT)
+
+    assert "benign" not in repr(sensitive_values._remembered[id(vars(error))])
+
+
+def test_later_exception_is_masked_because_it_may_quote_a_long_value(app):
+    wrapper = RuntimeError("invalid: Finding 299 is benign")
+    wrapper.__cause__ = fail(app.telemetry, TimeoutError("timed out"), REPORT)
+
+    assert message_of(wrapper) == "***"
+    assert "TimeoutError: timed out" in stacktrace_of(wrapper)
+
+
+def test_fallback_with_the_same_long_value_keeps_its_message(app):
+    try:
+        raise fail(app.telemetry, TimeoutError("timed out"), REPORT)
+    except TimeoutError:
+        error = fail(app.telemetry, OSError("unreachable"), REPORT)
+
+    assert "TimeoutError: timed out" in stacktrace_of(error)
+    assert message_of(error) == "unreachable"
+
+
+@pytest.mark.parametrize("create", [list, lambda names: dict(enumerate(names))])
+def test_long_collection_with_unread_items_masks_the_whole_message(app, create):
+    patients = create([f"patient{number:04}" for number in range(2000)])
+
+    assert message_of(fail(app.telemetry, KeyError("patient1999"), patients)) == "***"
+
+
+def test_attributes_and_status_are_masked_for_the_providers_of_the_application(
+    application, telemetry
+):
+    catalog = Catalog([load_text(CLINIC)])
+    with otel.instrument(catalog, telemetry=telemetry, **application.providers()):
+        error = fail(telemetry, KeyError(PATIENT))
+        with telemetry.span("clinic.visit"):
+            try:
+                raise error
+            except KeyError:
+                get_current_span().set_attribute("reason", repr(error))
+                get_current_span().set_attributes({"cause": str(error)})
+                get_current_span().set_status(StatusCode.ERROR, str(error))
+
+    _, visit = application.spans.get_finished_spans()
+    assert dict(visit.attributes) == {"reason": "KeyError('***')", "cause": "'***'"}
+    assert visit.status.description == "'***'"
 
 
 @pytest.mark.parametrize("patient", ["r", "masked_exceptions"])
@@ -407,4 +487,84 @@ except KeyError as error:
     described = [*collector.span("call").events, *collector.span("request").events]
     described += logged(collector)
     assert [item.attributes["exception.message"] for item in described] == ["'***'"] * 3
+    assert PATIENT not in str(collector.batches)
+
+
+LIBRARY = """
+from opentelemetry.sdk.trace import SpanProcessor
+
+if sys.argv[1] == "SDK spans":
+    trace.get_tracer_provider().add_span_processor(SpanProcessor())
+tracer = trace.get_tracer("library")
+"""
+
+
+@pytest.mark.security
+@pytest.mark.thorough
+@pytest.mark.parametrize("spans", ["built-in spans", "SDK spans"])
+def test_attributes_that_are_set_while_the_exception_is_handled_are_masked(collector, spans):
+    script = """
+try:
+    look_up()
+except KeyError as error:
+    with tracer.start_span("retry", attributes={"first": str(error)}) as span:
+        span.set_attribute("reason", f"Retry in 1s: {error!r}")
+        span.set_attributes({"arguments": error.args, "cause": error, "queue": "mail", "tries": 2})
+"""
+    run_script(SCRIPT + LIBRARY + script, spans, export_to=collector)
+
+    assert collector.span("retry").attributes == {
+        "first": "'***'",
+        "reason": "Retry in 1s: KeyError('***')",
+        "arguments": ["***"],
+        "cause": "'***'",
+        "queue": "mail",
+        "tries": 2,
+    }
+
+
+@pytest.mark.security
+@pytest.mark.thorough
+@pytest.mark.parametrize("spans", ["built-in spans", "SDK spans"])
+def test_status_is_masked_for_an_exception_that_the_span_records(collector, spans):
+    script = """
+from concurrent.futures import ThreadPoolExecutor
+
+error = ThreadPoolExecutor().submit(look_up).exception()
+with tracer.start_span("status last") as span:
+    span.record_exception(error, {"exception.message": f"failed: {error}"})
+    span.set_status(trace.StatusCode.ERROR, str(error))
+with tracer.start_span("status first") as span:
+    span.set_status(trace.StatusCode.ERROR, str(error))
+    span.record_exception(error)
+"""
+    run_script(SCRIPT + LIBRARY + script, spans, export_to=collector)
+
+    assert collector.span("status last").status_message == "'***'"
+    assert collector.span("status first").status_message == "'***'"
+    assert PATIENT not in str(collector.batches)
+
+
+@pytest.mark.security
+@pytest.mark.thorough
+def test_records_of_the_logs_api_are_masked(collector):
+    script = """
+import traceback
+from heliograph.otel.recording.sdk_names import get_logger_provider
+
+emit = get_logger_provider().get_logger("desk").emit
+try:
+    look_up()
+except KeyError as error:
+    emit(body="failed", attributes={"exception.stacktrace": traceback.format_exc()})
+    emit(body={"event": "failed", "errors": [str(error)]})
+    saved = error
+emit(body=f"crashed: {saved}", exception=saved)
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    with_stacktrace, structured, crash = logged(collector)
+    assert with_stacktrace.attributes["exception.stacktrace"].endswith("KeyError: '***'\n")
+    assert structured.body == {"event": "failed", "errors": ["'***'"]}
+    assert (crash.body, crash.attributes["exception.message"]) == ("crashed: '***'", "'***'")
     assert PATIENT not in str(collector.batches)

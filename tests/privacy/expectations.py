@@ -78,7 +78,7 @@ ACCEPTED = [
         "A snapshot's repr only omits sensitive fields.",
     ),
     Accepted(
-        "exception: *",
+        "exception: *|library: exception's *",
         f"Console|JsonLines|LogLine|{_SNAPSHOTS}",
         "Only the export masks values in exceptions. Locally, that takes `exceptions: class`.",
     ),
@@ -110,7 +110,7 @@ ACCEPTED = [
         lambda run: run.has_own_providers,
     ),
     Accepted(
-        "logging: extra with a nested *|exception: * logging record",
+        "logging: extra with a nested *|exception: * logging record|library: exception's *",
         "page",
         "The page reads from those providers too, and only knows the attributes of catalogs.",
         lambda run: run.has_own_providers,

@@ -85,6 +85,31 @@ def _quoted_in_record(vault: Vault, canary: Canary) -> None:
         _log.exception("not found")
 
 
+def _copied_by_library(copy: Callable[[KeyError], object], *, is_handled: bool = True) -> Emit:
+    """Return a function that passes an exception to `copy`, inside or after its `except` block."""
+
+    def emit(vault: Vault, canary: Canary) -> None:
+        try:
+            # Only the library's copy gets the control, so that it can't arrive by another route.
+            with vault.span("find", holder=canary.private.text):
+                raise KeyError
+        except KeyError as error:
+            error.args = (canary.sentence,)
+            failure = error
+            if is_handled:
+                copy(error)
+        if not is_handled:
+            copy(failure)
+
+    return emit
+
+
+def _library_status(error: KeyError) -> None:
+    with trace.get_tracer("library").start_span("call") as span:
+        span.set_status(trace.StatusCode.ERROR, str(error))
+        span.record_exception(error, {"exception.message": "", "exception.stacktrace": ""})
+
+
 def _quoted_within(vault: Vault, canary: Canary) -> None:
     with heliograph.bind(visitor=canary.private.text):
         vault.fail("check", canary.sentence)
@@ -163,6 +188,9 @@ _ALL_KINDS: Sequence[Kind] = [
     Kind("exception: sensitive field in its span and an outer one", Route.SPANS | Route.LOGS | PRINTED, _quoted_in_span),
     Kind("exception: sensitive field in a logging record", Route.LOGS | PRINTED, _quoted_in_record),
     Kind("exception: sensitive bound field", Route.SPANS | Route.LOGS | PRINTED, _quoted_within),
+    Kind("library: exception's text in an attribute", Route.SPANS, _copied_by_library(lambda error: _library_span({"retry.reason": repr(error)}))),
+    Kind("library: exception's text in a status", Route.SPANS, _copied_by_library(_library_status, is_handled=False)),
+    Kind("library: exception's text in a log record", Route.LOGS, _copied_by_library(lambda error: _library_record({"reason": str(error)}))),
     Kind("logging: extra with a nested sensitive key", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"party": c.fields("tenant", "visitor")})),
     Kind("logging: bound sensitive field", Route.LOGS, lambda _, c: _log_within(c.fields("tenant", "visitor"))),
     Kind("logging: bound unexported field", Route.LOGS, lambda _, c: _log_within(c.fields("zone", "memo"))),

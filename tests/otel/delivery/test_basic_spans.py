@@ -40,6 +40,7 @@ BASIC_FIELDS = {"_end_time", "_name", "_operation", "span_id", "start_time", "tr
 UNEXPORTED_FIELDS = {
     "_context",
     "_ended",
+    "_sensitive_texts",
     "bits",
     "bound",
     "conversion",

@@ -16,7 +16,7 @@ from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from traceback import StackSummary
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from heliograph import Error
 from heliograph._core.context import bound
@@ -27,11 +27,13 @@ from heliograph.catalog.redaction import REDACTED
 from heliograph.plain import Limits, plain
 
 _MAX_EXCEPTIONS: Final = 10_000
-_MAX_CHARACTERS: Final = 4096  # of one exception's values; beyond that, all its lines are masked
+_MAX_CHARACTERS: Final = 4096  # of one exception's values; longer ones are checked, but not kept
+_MAX_CHECKED_MESSAGE: Final = 16_384  # each line of a value takes a pass over the message
+_PREFIX_LENGTH: Final = 16  # libraries often quote only the start of a long value
 _MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, only frames remain
-_LIMITS: Final = Limits(items=1024, text=_MAX_CHARACTERS + 1)
+_LIMITS: Final = Limits(items=1024, text=sys.maxsize)
+_OMITTED_ITEMS: Final = lazy_pattern(r"(?:… )?\d+ more")  # how `plain` ends a truncated container
 _MAX_LOGGED_DEPTH: Final = 3  # reaches into a list of pairs in a record's arguments
-_IN_EVERY_LINE: Final = ""
 # Masking a shorter value would reveal it, as in `not *** valid grade`, so its whole line is masked.
 _MIN_VALUE_LENGTH: Final = 6
 # A shorter text is only replaced as a whole word, because it would match parts of unrelated ones.
@@ -39,9 +41,25 @@ _MIN_SUBSTRING_LENGTH: Final = 4
 # Masking a line number or a directory would reveal the value, and damage the stack trace.
 _FRAME: Final = lazy_pattern(r'(?m)(^[ |]++File "[^"\n]*+", line \d++, in \S++$)')
 
+
+class _Entry(NamedTuple):
+    """What is remembered for an exception.
+
+    Attributes:
+        identity: The result of `identity_of`.
+        lines: The lines of the sensitive values.
+        checks: By the hash of values that are too long to keep, the hashes of the message lines
+            that don't quote them. Any other line is masked, including those of later exceptions.
+    """
+
+    identity: object
+    lines: set[str]
+    checks: dict[int, frozenset[int]]
+
+
 # The key is the address of an exception's identity, which the entry keeps from being reused. Each
 # update is one atomic call, so that neither threads nor forks need a lock.
-_remembered: Final[OrderedDict[int, tuple[object, set[str]]]] = OrderedDict()
+_remembered: Final[OrderedDict[int, _Entry]] = OrderedDict()
 
 
 def remember_values(
@@ -62,14 +80,17 @@ def sensitive_texts(exception: object = None) -> Sequence[str]:
     chain = _chain_of(*exception if type(exception) is tuple else [exception], sys.exception())
     _remember(chain, [])
     values: set[str] = set()
+    checks: set[frozenset[int]] = set()
     for link in chain:
         if entry := _remembered.get(id(identity_of(link))):
-            values |= entry[1]
+            values |= entry.lines
+            checks.update([*entry.checks.values()])
     forms = {form for value in values for form in escaped_forms(value)}
     texts = {form for form in forms if len(form) >= _MIN_VALUE_LENGTH}
-    if short := forms - texts:
+    if (short := forms - texts) or checks:
         for line in _message_lines(chain):
-            if any(form in line for form in short):
+            is_clean = all(hash(line) in clean_lines for clean_lines in checks)
+            if not is_clean or any(form in line for form in short):
                 texts.update(escaped_forms(line))
     return sorted(texts, key=len, reverse=True)  # one may contain another
 
@@ -113,13 +134,34 @@ def _remember(chain: Sequence[BaseException], values: list[object]) -> None:
     """
     if chain:
         values += _sensitive_bound_values()
-    lines = {line for value in values for text in _texts_of(value) for line in _lines_of(text)}
-    for link in chain if lines else ():
+    texts = frozenset(text.strip() for value in values for text in _texts_of(value)) - {""}
+    lines = {line for text in texts for line in _revealing_lines(text)}
+    clean_lines = None
+    for link in chain if texts else ():
         identity = identity_of(link)
-        _, known = _remembered.setdefault(id(identity), (identity, set()))
-        known.update(lines if sum(map(len, known | lines)) <= _MAX_CHARACTERS else [_IN_EVERY_LINE])
+        entry = _remembered.setdefault(id(identity), _Entry(identity, set(), {}))
+        if sum(map(len, entry.lines | lines)) <= _MAX_CHARACTERS:
+            entry.lines.update(lines)
+        else:
+            if clean_lines is None:
+                clean_lines = _hash_clean_lines(chain, texts, lines)
+            entry.checks[hash(texts)] = clean_lines
         if len(_remembered) > _MAX_EXCEPTIONS:
             _remembered.popitem(last=False)
+
+
+def _hash_clean_lines(
+    chain: Sequence[BaseException], texts: frozenset[str], lines: set[str]
+) -> frozenset[int]:
+    """Return the hashes of the message lines that quote neither a text's start nor its `lines`."""
+    message = "\n".join(_message_lines(chain))
+    if len(message) > _MAX_CHECKED_MESSAGE or any(map(_OMITTED_ITEMS.fullmatch, texts)):
+        return frozenset()
+    parts = {text[:_PREFIX_LENGTH] for text in texts}
+    parts.update(line for line in lines if len(line) <= len(message))
+    quoted = {form for part in parts for form in escaped_forms(part) if form in message}
+    clean = [line for line in _lines_of(message) if not any(form in line for form in quoted)]
+    return frozenset(map(hash, clean))
 
 
 def _sensitive_bound_values() -> list[object]:
@@ -168,6 +210,13 @@ def _message_lines(chain: Iterable[BaseException]) -> Iterator[str]:
                 yield from _lines_of(str(part))
 
 
+def _revealing_lines(text: str) -> Iterator[str]:
+    """Yield a value's lines, except for punctuation such as `}`, which many messages contain."""
+    for line in _lines_of(text):
+        if len(line) >= _MIN_VALUE_LENGTH or line == text or any(map(str.isalnum, line)):
+            yield line
+
+
 def _lines_of(text: str) -> Iterator[str]:
     """Yield the lines of a string, because the stack trace of a group indents each of them."""
     return filter(None, map(str.strip, text.splitlines()))
@@ -184,7 +233,8 @@ def identity_of(exception: BaseException) -> object:
 def escaped_forms(text: str) -> list[str]:
     """Return a string as it is, and as it appears inside a `repr` or a JSON string."""
     quoted = [repr(text), ascii(text), json.dumps(text), json.dumps(text, ensure_ascii=False)]
-    return [text, *[form[1:-1] for form in quoted]]
+    # `repr` only escapes apostrophes if there is a double quote, which may be in another line.
+    return [text, *[form[1:-1] for form in quoted], repr(f'{text}"')[1:-2]]
 
 
 def replace_text(body: str, text: str, replacement: str) -> str:
