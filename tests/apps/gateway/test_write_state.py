@@ -74,6 +74,15 @@ class Simulation:
         self.checked_at = -math.inf
         self.owes_safe_value = False
         self.gave_up = False
+        self.failed_values = set()
+        """The values whose writes have failed since the last confirmed one."""
+        self.wanted_values = set()
+        """The last confirmed value, and those failed ones that a reading has shown."""
+
+    def read(self):
+        current = self.register.read(self.now)
+        self.wanted_values |= {current} & self.failed_values
+        return current
 
     def send(self, value):
         """Send a write, and return its outcome."""
@@ -88,22 +97,33 @@ class Simulation:
         value = self.rng.choice(CLIENT_VALUES)
         if self.point is not None and self.point.value and self.rng.random() < 0.4:
             value = self.point.value
-        current = self.register.read(self.now)
+        current = self.read()
         if self.point is not None:
             self.point = write_state.settle(self.point, current, self.now).point
         previous = self.point
         write = Write("inverter", "limit", value, "client", self.gateway)
         plan = write_state.plan_write(previous, write, self.rule, current, self.now)
         self.point = plan.point
+        outcome = self.send(value) if plan.required else "confirmed"
         if not plan.required:
             assert not self.rule.repeats
             assert self.rule.timer is None
             assert current == value
             assert all(pending == value for _, pending in self.register.pending)
-        elif self.send(value) == "rejected":
+        if outcome == "rejected":
             self.point = write_state.roll_back(previous, plan.point, self.now)
             assert self.point.at > plan.point.at
             return
+        if outcome == "confirmed":
+            self.wanted_values = {value}
+            self.failed_values.clear()
+        else:
+            self.point = write_state.mark_failed(
+                previous, plan.point, current, self.now, readable=True
+            )
+            self.failed_values.add(value)
+            if previous is not None and previous.owes_safe_value:
+                assert self.point.until == previous.until
         self.owes_safe_value = True
         self.gave_up = False
 
@@ -129,7 +149,7 @@ class Simulation:
 
     def tick(self):
         self.now += 1
-        current = self.register.read(self.now)
+        current = self.read()
         point = self.point
         elapsed_s = self.now - self.checked_at
         if point is None or not write_state.is_check_due(point, self.rule, self.now, elapsed_s):
@@ -147,6 +167,7 @@ class Simulation:
                 assert current == FOREIGN_VALUE
                 self.owes_safe_value = False
         elif step.action in {Action.REPEAT, Action.RESTORE}:
+            assert step.point.value in {SAFE, *self.wanted_values}
             self.send(step.point.value)
         elif step.action is Action.REVERT:
             self.revert(current)

@@ -19,6 +19,7 @@ from heliograph.modboss import DeviceError, ExceptionReplyError, WriteMismatchEr
 from heliograph.modboss.codecs.bits import BitChange
 from heliograph.modboss.engine.verification import write_once
 from heliograph.modboss.errors import BatchTooLargeError
+from heliograph.modboss.faults import IllegalFunctionError
 from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.object_types import ObjectType
 
@@ -117,14 +118,17 @@ class DeviceWriter:
         await self._forward_block(block, values)
         await self.write({name: timers[name] for name in timers if name not in earlier})
 
-    async def _forward_block(self, block: BlockWrite, values: Mapping[str, Any]) -> None:
+    def _create_unit(self, *, single_writes: bool) -> Unit:
         default = self.device.unit
-        unit = self.device.link.unit(
+        return self.device.link.unit(
             default.device_id,
-            single_writes=default.single_writes and block.function in _SINGLE_VALUE_FUNCTIONS,
+            single_writes=default.single_writes and single_writes,
             timeout=default.timeout,
             message_spacing=default.message_spacing,
         )
+
+    async def _forward_block(self, block: BlockWrite, values: Mapping[str, Any]) -> None:
+        unit = self._create_unit(single_writes=block.function in _SINGLE_VALUE_FUNCTIONS)
         confirmed = False
 
         async def send_block(*_batch: object) -> None:
@@ -173,10 +177,21 @@ class DeviceWriter:
         if isinstance(payload, list) and isinstance(payload[0], BitChange):
             for offset, change in enumerate(payload):
                 if change.set_bits or change.clear_bits:
-                    await self._change_bits(address + offset, change)
+                    await self._with_fallback(self._change_bits, address + offset, change)
                     self.guard = None
-        else:
+        elif isinstance(payload, list) and len(payload) > 1:
             await self._send(self.device.unit, object_type, address, payload)
+        else:
+            await self._with_fallback(self._send, object_type, address, payload)
+
+    async def _with_fallback(self, write: Callable[..., Awaitable[None]], *arguments: Any) -> None:
+        """Write one register or coil, using function 15 or 16 if the device lacks 5 or 6."""
+        try:
+            await write(self.device.unit, *arguments)
+        except IllegalFunctionError:
+            if not self.device.unit.single_writes:
+                raise
+            await write(self._create_unit(single_writes=False), *arguments)
 
     async def _send(self, unit: Unit, object_type: ObjectType, address: int, payload: Any) -> None:
         if self.settling or self.device.link.unit_ignores_reads(unit.device_id):
@@ -185,9 +200,8 @@ class DeviceWriter:
             await write_once(self.schema, unit, self._retry, object_type, address, payload)
         self.guard = None
 
-    async def _change_bits(self, address: int, change: BitChange) -> None:
+    async def _change_bits(self, unit: Unit, address: int, change: BitChange) -> None:
         """Change bits of a register, even if it appears to hold them already."""
-        unit = self.device.unit
         mappings = [
             mapping
             for mapping in self.schema.mappings.values()
@@ -197,7 +211,7 @@ class DeviceWriter:
             [held] = await unit.read("holding_register", address, 1)
             register = held
             for mapping in mappings:
-                if mapping.name in self.settling:
+                if self.settling.get(mapping.name) is not None:
                     value = to_codec_value(mapping, self.settling[mapping.name])
                     registers = mapping.put(value, mapping.address_count * [register])
                     register = registers[address - mapping.starting_address]

@@ -13,7 +13,8 @@ it, or not allow reading it at all. The gateway therefore follows these rules:
 4.  Once a leased write may have reached the device, the lease ends only when the safe value has
     been written, or when the settled value is neither the leased one (as the device rounded it),
     the previous one nor the safe one, and no restart explains it (see `modboss.links.restarts`).
-    A reload that removes the value tries to write the safe value. Giving up is always reported.
+    A reload that removes the value tries to write the safe value. Giving up takes a second reading,
+    and is always reported. A failed write is never sent again, unless a reading has confirmed it.
 5.  Read-back waits for the device to settle, without delaying the client's response or a watchdog's
     repeats. A rounded or self-resetting value is reported, and is not an error.
 6.  Write-only registers can be written. Since they may be commands, only a confirmed value is
@@ -28,6 +29,7 @@ device's current value, which is None if it is unknown, and returns the next sta
     Phase      Event                                   Function        Next phase
     any        a client writes                         plan_write      LEASED or IDLE
     any        that write didn't reach the device      roll_back       the one before
+    any        that write failed, but may have         mark_failed     LEASED or the one before
     LEASED     time passes                                             EXPIRED
     LEASED     a reload failed to write `safe`         expire          EXPIRED
     LEASED     its age is unknown after a restart      forget_age      EXPIRED
@@ -147,6 +149,7 @@ class SetPoint:
         rewrites: How many times the gateway has restored `value` since the client wrote it.
         confirmed: Whether the device has confirmed a write of `value` during this lease. It is only
             tracked for write-only values without a watchdog.
+        failed: The value of a failed write, which a reading can confirm until it has settled.
     """
 
     device: str
@@ -168,6 +171,7 @@ class SetPoint:
     applied: bool = False
     rewrites: int = 0
     confirmed: bool = False
+    failed: Any = None
 
     @classmethod
     def from_message(cls, message: Mapping[str, Any]) -> SetPoint:
@@ -327,7 +331,8 @@ def plan_write(
             writes=0,
             at=0.0,
         )
-    same_value = point.value == write.value and point.phase(now) is not Phase.EXPIRED
+    is_current = point.failed is None and point.phase(now) is not Phase.EXPIRED
+    same_value = point.value == write.value and is_current
     # A duplicate must not prolong the settling time, or a client that keeps repeating its value
     # would prevent it from ever becoming known.
     duplicate = same_value and point.in_flight and now < point.settles_at
@@ -346,7 +351,8 @@ def plan_write(
     if changes:
         point = _start_change(point, write.value, current, now, readable=write.readable)
     elif point.value != write.value:  # another client has already written this value
-        point = replace(point, value=write.value, before=current, replaced=None, rounded=None)
+        replaced = point.value if point.owes_safe_value else None  # in case the reading was bad
+        point = replace(point, value=write.value, before=current, replaced=replaced, rounded=None)
     point = replace(
         point,
         safe=rule.safe,
@@ -385,6 +391,32 @@ def roll_back(point: SetPoint | None, attempted: SetPoint, now: float) -> SetPoi
     if point is None:
         point = replace(attempted, value=None, until=0.0, settles_at=0.0, writes=0)
     return replace(point, at=_next_version(attempted, now))
+
+
+def mark_failed(
+    point: SetPoint | None, attempted: SetPoint, current: Any, now: float, *, readable: bool
+) -> SetPoint:
+    """Undo `plan_write` for a write that failed, but may have reached a device that held `current`.
+
+    A lease keeps its value and its expiry, and a new one gets the safe value. Because `value` is
+    never the failed one, a release that ignores `failed` doesn't write it either.
+    """
+    if attempted.until and (point is None or not point.owes_safe_value):
+        point = replace(attempted, value=attempted.safe, replaced=attempted.value, rounded=None)
+    elif point is None or not (point.owes_safe_value or point.in_flight):
+        point = replace(attempted, value=current, rounded=None)  # the bits for others to preserve
+    # A reading proves nothing if the device may have held the value already.
+    is_confirmable = current is not None and attempted.value not in (current, point.value)
+    return replace(
+        roll_back(point, attempted, now),
+        day=attempted.day,
+        writes=attempted.writes,
+        failed=attempted.value if is_confirmable else None,
+        settles_at=now + SETTLING_TIME_S if readable else 0.0,
+        ambiguous=True,
+        applied=False,
+        confirmed=attempted.confirmed,
+    )
 
 
 def mark_confirmed(point: SetPoint) -> SetPoint:
@@ -445,6 +477,7 @@ def _start_change(
         settles_at=now + SETTLING_TIME_S if readable else 0.0,
         ambiguous=point.in_flight or current in (None, value),
         applied=False,
+        failed=None,
     )
 
 
@@ -462,12 +495,16 @@ def _next_version(point: SetPoint, now: float = -math.inf) -> float:
 def settle(point: SetPoint, current: Any, now: float) -> Step:
     """Take a reading that started at `now` as the outcome of the latest change, if it is final.
 
-    This never ends a lease. An unexpected value could also come from another client, but taking it
-    for the device's rounding errs on the side of writing the safe value.
+    This never gives up a lease. An unexpected value could also come from another client, but taking
+    it for the device's rounding errs on the side of writing the safe value.
     """
     if not point.settling:
         return Step(point)
-    settled = replace(point, settles_at=0.0, at=_next_version(point))
+    if _is_one_of(current, point.failed):
+        # It settles again, because a repeat of the lease's value may still be in flight.
+        confirmed = _start_change(point, point.failed, current, now, readable=True)
+        return Step(replace(confirmed, at=_next_version(point)))
+    settled = replace(point, settles_at=0.0, failed=None, at=_next_version(point))
     if now < point.settles_at:
         if point.applied or point.ambiguous or current != point.value:
             return Step(point)
@@ -479,6 +516,8 @@ def settle(point: SetPoint, current: Any, now: float) -> Step:
         return Step(point if needs_outcome else settled)
     if point.matches(current) or _is_read_back_overdue(point, now):
         return Step(settled)
+    if point.failed is not None and point.value == point.safe and point.phase(now) is Phase.LEASED:
+        return Step(expire(point, now))  # the failed write left no other value to maintain
     if point.phase(now) is Phase.EXPIRED and current == point.safe:
         return Step(settled)  # the safe value may have been sent without a confirmation
     if point.is_fallback(current):
@@ -558,7 +597,7 @@ def check(
     is_undisturbed = policy.responsible and restart is Restart.NONE
     if phase is Phase.EXPIRED and is_undisturbed and _is_overruled(step, rule, current, now):
         return Step(_give_up(step.point, now), Action.GIVE_UP)
-    if _is_revert_due(point, rule, now):
+    if _is_revert_due(step.point, rule, now):
         return replace(step, action=Action.REVERT)
     lease_removed = rule is None or rule.lease is None
     watch_ended = phase is Phase.REVERTED and (now >= point.until or lease_removed)
