@@ -2,7 +2,8 @@
 """Proxy and MQTT clients write through a gateway, to a device that is slow or fails.
 
 Except for the switch, every write has a unique value, which identifies it at the device. Some of
-the scenarios come from `gateway_failover` instead, in which the gateways fail.
+the scenarios come from `gateway_failover` instead, in which the gateways fail. Both kinds get
+the failed writes and bad readings of `gateway_misbehavior`.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ from unittest.mock import patch
 
 from heliograph.apps.gateway import Gateway, load
 from tests.scenarios import gateway_failover
+from tests.scenarios.gateway_misbehavior import LEASED, MisbehaviorSimulation, add_misbehavior
 from tests.scenarios.gateway_plant import (
     BUSY,
     DEVICE_PORT,
@@ -32,7 +34,7 @@ from tests.scenarios.gateway_plant import (
     Write,
 )
 from tests.scenarios.scenario import Scenario, Step, draw_options, draw_subset
-from tests.scenarios.simulation import Simulation, pause
+from tests.scenarios.simulation import pause
 
 # The documented limits.
 STALE_AFTER_S = 5
@@ -46,8 +48,11 @@ UNLEASED = ("speed", "flow", "dose")
 
 
 def generate(rng):
-    if rng.random() < FAILOVER_SHARE:
-        return gateway_failover.generate(rng)
+    draw = gateway_failover.generate if rng.random() < FAILOVER_SHARE else draw_single_gateway
+    return add_misbehavior(rng, draw(rng))
+
+
+def draw_single_gateway(rng):
     actions = [*draw_subset(rng, ["proxy", "mqtt"]) * 2, *draw_subset(rng, ["fault", "reset"])]
     names = draw_subset(rng, NAMES)
     steps = []
@@ -81,7 +86,7 @@ def run(scenario):
     return GatewaySimulation(scenario).run()
 
 
-class GatewaySimulation(Simulation):
+class GatewaySimulation(MisbehaviorSimulation):
     def __init__(self, scenario):
         super().__init__(scenario)
         self.device = Device(self.settings.get("latency", 0.01), self.trace)
@@ -93,6 +98,8 @@ class GatewaySimulation(Simulation):
         self.drops = Counter()
         self.logged_writes = set()
         self.resets = 0
+        self.read_back_writes = []
+        """The writes that timed out, but that the gateway confirmed by reading them back."""
         self.unique_values = itertools.count(FIRST_VALUE)
         self.switch_values = itertools.cycle([1, 0])
 
@@ -118,6 +125,9 @@ class GatewaySimulation(Simulation):
         self.check_order()
         self.check_reports()
         self.check_leases()
+        rejected = [write for write in self.writes if write.code]
+        self.check_failed_writes([*self.failed_writes, *rejected])
+        self.check_leased_registers([*self.writes, *self.failed_writes, *self.read_back_writes])
 
     def write_config(self, directory):
         entry = {
@@ -152,7 +162,14 @@ class GatewaySimulation(Simulation):
             previous = count
             await asyncio.sleep(150 if is_slow else 60)
 
-    def on_event(self, event, _measurements, metadata):
+    def active_ports(self):
+        return [PROXY_PORT]
+
+    def note_confirmation(self, write):
+        self.read_back_writes.append(write)
+
+    def on_event(self, event, measurements, metadata):
+        super().on_event(event, measurements, metadata)
         if event.startswith("gateway.write."):
             self.trace(event, *metadata.values())
         if event == "gateway.write.dropped":
@@ -204,7 +221,8 @@ class GatewaySimulation(Simulation):
         return write.value in self.device.executed(write.name)
 
     def had_working_device(self, write):
-        return write.at > self.device.fault_ends_at + TIMEOUT_S + TOLERANCE_S
+        failed_at = max(self.device.fault_ends_at, self.device.timed_out_at)
+        return write.at > failed_at + TIMEOUT_S + TOLERANCE_S
 
     def may_exceed_daily_limit(self, name):
         received = {write.value for write in self.device.writes if write.name == name}
@@ -288,7 +306,7 @@ class GatewaySimulation(Simulation):
     def check_reports(self):
         for name, value in self.broker.published | self.logged_writes:
             if value is not None and value >= FIRST_VALUE:
-                self.check(value in self.device.executed(name), "unexecuted-write-confirmed", value)
+                self.check(value in self.device.applied[name], "unexecuted-write-confirmed", value)
         for name in ("speed", "dose"):
             lost = [
                 write
@@ -308,7 +326,7 @@ class GatewaySimulation(Simulation):
                 self.check(point["writes"] <= received, "unsent-write-counted", point)
 
     def check_leases(self):
-        for name in ("limit", "watchdog"):
+        for name in LEASED:
             if self.device.executed(name):
                 self.check(self.device.values[name] == SAFE_VALUE, "safe-value-missing", name)
         if feeds := [

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """A client takes leases through one or two gateways, which stall, restart and lose power.
 
-These are a part of the `gateway` harness. The device always works, and every write has a unique
-value. The gateways' clocks agree, except between a boot and the synchronization that follows it.
+These are a part of the `gateway` harness. The device is always reachable, and every write has a
+unique value. The gateways' clocks agree, except between a boot and the following synchronization.
 Only restarts happen in that period, and only a power cut coincides with another fault.
 """
 
@@ -14,27 +14,17 @@ import json
 import math
 import tempfile
 import time
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from contextvars import ContextVar
 from pathlib import Path
 from unittest.mock import patch
 
 from heliograph.apps.gateway import Gateway, load
 from tests.apps.gateway.clock_steps import TIME_ERROR, TIME_OK, change_stored_boot
-from tests.scenarios.gateway_plant import (
-    DEVICE_PORT,
-    NAMES,
-    PROXY_PORT,
-    SAFE_VALUE,
-    SCHEMA,
-    WRITE_REGISTER,
-    Device,
-    Write,
-)
+from tests.scenarios.gateway_misbehavior import MisbehaviorSimulation
+from tests.scenarios.gateway_plant import DEVICE_PORT, PROXY_PORT, SAFE_VALUE, SCHEMA, Device
 from tests.scenarios.scenario import Scenario, Step, draw_options, draw_subset
-from tests.scenarios.simulation import Simulation
 from tests.support.faulty_network import Host, faulty_network
-from tests.support.shared_line import call_proxy
 
 LEASE_S = 90
 RULES = {
@@ -168,7 +158,7 @@ def separate_machines():
         yield
 
 
-class FailoverSimulation(Simulation):
+class FailoverSimulation(MisbehaviorSimulation):
     def __init__(self, scenario):
         super().__init__(scenario)
         self.device = Device(0.01, self.trace)
@@ -198,6 +188,8 @@ class FailoverSimulation(Simulation):
             await asyncio.sleep(1)
         for name in RULES:
             self.check_writes(name)
+        self.check_failed_writes(self.failed_writes)
+        self.check_leased_registers([*self.writes, *self.failed_writes])
 
     async def run_plant(self):
         async with await asyncio.start_server(self.device.serve, "127.0.0.1", DEVICE_PORT):
@@ -231,7 +223,14 @@ class FailoverSimulation(Simulation):
         (machine.directory / "pump.yaml").write_text(json.dumps(SCHEMA))
         (machine.directory / "gateway.yaml").write_text(json.dumps(config))
 
-    def on_event(self, event, _measurements, metadata):
+    def active_ports(self):
+        return (machine.proxy_port for machine in self.machines if machine.is_active)
+
+    def note_confirmation(self, write):
+        self.writes.append(write)
+
+    def on_event(self, event, measurements, metadata):
+        super().on_event(event, measurements, metadata)
         if event.startswith("gateway.write.") or event == "gateway.device.taken":
             self.trace(event, *metadata.values())
 
@@ -257,15 +256,7 @@ class FailoverSimulation(Simulation):
     # -- Steps ------------------------------------------------------------------------------------
 
     async def do_write(self, name="limit"):
-        for machine in self.machines:
-            if machine.is_active:
-                write = Write(name, next(self.unique_values))
-                address = NAMES.index(name)
-                port = machine.proxy_port
-                with suppress(ConnectionRefusedError):  # the gateway is still starting
-                    if await call_proxy(port, 1, WRITE_REGISTER, address, write.value):
-                        write.answered_at = time.monotonic()
-                        self.writes.append(write)
+        await self.write_to_active(name)
 
     async def do_stall(self, seconds=6):
         """Freeze the standby, while the following steps continue."""
@@ -298,7 +289,7 @@ class FailoverSimulation(Simulation):
         await self.wait_for_clocks()
         running = [machine for machine in self.machines if not machine.host.crashed]
         await asyncio.gather(*(machine.lose_power(self.network) for machine in running))
-        self.device.values = dict.fromkeys(NAMES, 0)
+        self.device.lose_power()
         clock_by_machine = dict(zip(self.machines, clocks, strict=False))
         self.fault = asyncio.create_task(self.boot_later(clock_by_machine, seconds))
         await self.wait_for_recovery()
@@ -316,7 +307,10 @@ class FailoverSimulation(Simulation):
     def check_writes(self, name):
         wanted = [write for write in self.writes if write.name == name]
         received = [write for write in self.device.writes if write.name == name]
+        failed = {write.value: write for write in self.failed_writes}
         for sent in received:
+            if sent.value in failed and sent.at <= failed[sent.value].answered_at:
+                continue  # the client's own request
             # A repeat that is already in progress may precede a write that has just arrived.
             earlier = [write for write in wanted if self.device.received_at(write) <= sent.at]
             if not earlier:
@@ -324,10 +318,15 @@ class FailoverSimulation(Simulation):
             newest = earlier[-1]
             if sent.value != SAFE_VALUE:
                 self.check(sent.value >= newest.value, "replaced-value-written", sent)
-                is_leased = sent.at <= newest.answered_at + LEASE_S + TOLERANCE_S
+                lease = newest
+                if sent.value in failed and not self.is_running(newest, failed[sent.value].at):
+                    lease = failed[sent.value]  # a failed write can start a lease, but extends none
+                is_leased = sent.at <= lease.answered_at + LEASE_S + TOLERANCE_S
                 self.check(is_leased, "expired-value-written", sent)
-            elif newest.answered_at < sent.at < newest.at + LEASE_S - TOLERANCE_S:
-                has_cause = any(newest.at < at < sent.at for at in self.unsynchronized_boots)
-                self.check(has_cause, "lease-ended-early", newest)
-        if received:
-            self.check(received[-1].value == SAFE_VALUE, "safe-value-missing", name)
+            elif newest.answered_at < sent.at:
+                self.check(not self.is_running(newest, sent.at), "lease-ended-early", newest)
+
+    def is_running(self, write, now):
+        """Return whether a confirmed write's lease can't have ended yet."""
+        has_unknown_age = any(write.at < at < now for at in self.unsynchronized_boots)
+        return now < write.at + LEASE_S - TOLERANCE_S and not has_unknown_age

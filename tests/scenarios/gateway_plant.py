@@ -11,6 +11,7 @@ import time
 from collections import deque
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from heliograph.apps.gateway.mqtt.broker_connection import Message
 
@@ -34,6 +35,8 @@ SCHEMA = {
         for address, name in enumerate(NAMES)
     }
 }
+ILLEGAL_VALUE = 3
+DEVICE_FAILURE = 4
 BUSY = 6
 WRITE_REGISTER = 6
 REQUEST = struct.Struct(">HHHBBHH")
@@ -52,6 +55,15 @@ class Write:
     answered_at: float = math.inf
 
 
+class Failure(NamedTuple):
+    """How the device fails one write."""
+
+    code: int | None
+    """The exception code, or None for no response."""
+    applied_after_s: float | None
+    """When the write takes effect regardless, or None if it doesn't."""
+
+
 class Device:
     """Unit 1 of a line on which no other unit responds."""
 
@@ -61,6 +73,17 @@ class Device:
         self.ignored_at = []
         self.fault = None
         self.fault_ends_at = -math.inf
+        self.failures = {}
+        """The `Failure` of the first write of a value, by that value."""
+        self.timed_out_at = -math.inf
+        """When such a failure last left a write unanswered."""
+        self.bad_readings = {}
+        """What a register's next reading shows, unless the previous one was bad too."""
+        self.applied = {name: [] for name in NAMES}
+        """The values that have taken effect, including those of failed writes."""
+        self._first_readings = {}
+        self._misread = set()
+        self._late_writes = {}
         self._latency = latency
         self._trace = trace
 
@@ -70,6 +93,14 @@ class Device:
     def received_at(self, write):
         """Return when a client's write, which must have a unique value, first arrived."""
         return min((sent.at for sent in self.writes if sent.value == write.value), default=math.inf)
+
+    def shown_at(self, write):
+        """Return when a reading first showed a write's value."""
+        return self._first_readings.get((write.name, write.value), math.inf)
+
+    def lose_power(self):
+        self._late_writes.clear()
+        self.values = dict.fromkeys(NAMES, 0)
 
     async def serve(self, reader, writer):
         with closing(writer), suppress(EOFError, ConnectionError):
@@ -85,6 +116,13 @@ class Device:
                     writer.write(frame[:4] + struct.pack(">HB", len(response) + 1, unit) + response)
 
     def _respond(self, function, address, number, fault):
+        for name, late in list(self._late_writes.items()):
+            # Writes take effect in order.
+            is_overtaken = function == WRITE_REGISTER and name == NAMES[address]
+            if is_overtaken or late.at <= time.monotonic():
+                self._apply(name, self._late_writes.pop(name).value)
+        if function == WRITE_REGISTER and not fault and self.failures.get(number):
+            return self._fail(NAMES[address], number, self.failures.pop(number))
         if function == WRITE_REGISTER:
             self._trace("device receives", NAMES[address], number, fault or "")
             self.writes.append(Write(NAMES[address], number, code=None if fault else 0))
@@ -94,10 +132,35 @@ class Device:
         if fault:
             return bytes([function | 0x80, BUSY])
         if function == WRITE_REGISTER:
-            self.values[NAMES[address]] = number
+            self._apply(NAMES[address], number)
             return struct.pack(">BHH", function, address, number)
-        values = [*self.values.values(), *[0] * number][address : address + number]
+        values = [*map(self._read, NAMES[address : address + number]), *[0] * number][:number]
         return struct.pack(f">BB{number}H", function, 2 * number, *values)
+
+    def _apply(self, name, value):
+        self.values[name] = value
+        self.applied[name].append(value)
+
+    def _fail(self, name, value, failure):
+        self._trace("device receives", name, value, failure)
+        now = time.monotonic()
+        self.writes.append(Write(name, value, code=failure.code))
+        if failure.applied_after_s is not None:
+            self._late_writes[name] = Write(name, value, at=now + failure.applied_after_s)
+        if failure.code is None:
+            self.ignored_at.append(now)
+            self.timed_out_at = now
+            return None
+        return bytes([WRITE_REGISTER | 0x80, failure.code])
+
+    def _read(self, name):
+        if name in self.bad_readings and name not in self._misread:
+            self._trace("device misreads", name)
+            self._misread.add(name)
+            return self.bad_readings.pop(name)
+        self._misread.discard(name)
+        self._first_readings.setdefault((name, self.values[name]), time.monotonic())
+        return self.values[name]
 
 
 class ProxyClient:

@@ -64,6 +64,22 @@ SCENARIOS = {
         Step("write", name="watchdog", wait=3),
         gateways=2,
     ),
+    "write is rejected without a lease": Scenario(Step("failed_write")),
+    "write times out before a failover": Scenario(
+        Step("write", name="watchdog"),
+        Step("failed_write", name="watchdog", code=None, wait=12),
+        Step("reboot"),
+        gateways=2,
+    ),
+    "rejected write takes effect during a failover": Scenario(
+        Step("write", name="watchdog"),
+        Step("failed_write", name="watchdog", applied_after=1.5, wait=12),
+        Step("reboot"),
+        gateways=2,
+    ),
+    "one reading is bad as a lease expires": Scenario(
+        Step("write"), Step("bad_reading", wait=85), gateways=1
+    ),
 }
 OUTAGE_SCENARIOS = {
     "converter reports a restart with exception 10": Scenario(Step("restart", exception=10)),
