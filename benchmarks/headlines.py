@@ -19,8 +19,18 @@ _GATEWAY = "polling 100 devices x 40 registers at 1 Hz"
 _MANUAL_SDK = "OpenTelemetry SDK, manual setup"
 _REQUEST = "CPU time that configure() adds to a FastAPI request"
 _SCRIPT = "CPU time of a script that exports one span"
-_SPAN = "CPU time of a span with an ID and no catalog"
+_SPAN = "CPU time of a span and its histogram"
+_SDK_SPAN = "hand-written SDK span"
+_SDK_HISTOGRAM = "hand-written SDK span and histogram"
 _THREE_SIGNALS = "OpenTelemetry SDK, three signals"
+
+
+def _span_rows(label: str, case: str, baseline: str, *, in_readme: bool = False) -> list[Headline]:
+    return [
+        Headline(label, f"{case}, with export", baseline, in_readme),
+        Headline("The same, in the caller's thread", f"{case}, in the caller's thread", baseline),
+    ]
+
 
 HEADLINES = (
     Headline(
@@ -29,17 +39,31 @@ HEADLINES = (
         "blinker, 1 receiver",
         in_readme=True,
     ),
-    Headline(
-        "Record a span with `otel.configure()`",
-        f"{_SPAN}, configure()",
-        "hand-written SDK span",
+    *_span_rows(
+        "Export a span and its histogram", f"{_SPAN}, configure()", _SDK_HISTOGRAM, in_readme=True
+    ),
+    *_span_rows(
+        "Export both with `otel.instrument()`",
+        f"{_SPAN}, instrument()",
+        _SDK_HISTOGRAM,
         in_readme=True,
     ),
-    Headline(
-        "Record a span with `otel.instrument()`",
-        f"{_SPAN}, instrument()",
-        "hand-written SDK span",
+    *_span_rows("Export both, against a bare span", f"{_SPAN}, configure()", _SDK_SPAN),
+    *_span_rows(
+        "Export a declared span",
+        "CPU time of a declared span, configure()",
+        _SDK_SPAN,
         in_readme=True,
+    ),
+    *_span_rows(
+        "Export a failing span",
+        "CPU time of a failing span, configure()",
+        "hand-written SDK span, histogram and log record",
+    ),
+    *_span_rows(
+        "Export a failing declared span",
+        "CPU time of a failing declared span, configure()",
+        "hand-written SDK span and log record",
     ),
     Headline(
         "Record an event as a log record",

@@ -37,10 +37,12 @@ The ratio is heliograph's result divided by the baseline's. It is bold where hel
 `otel.instrument()` adds conversion and redaction to an SDK span, and so costs more than one. The
 other rows that record OpenTelemetry data use `otel.configure()`.
 
-The first four rows run in a tight loop, which understates both sides' cost in an application that
-waits for I/O. Their spans have four fields, including an ID, and no catalog. The Modbus rows time
-a whole read from a simulated device on loopback. None of these include the export, whereas the
-rows for FastAPI, startup and the gateway do.
+The rows for single events and spans run in a tight loop, which understates both sides' cost in an
+application that waits for I/O. Each span has four fields, including an ID, and its rows show CPU
+time. A span without a catalog also records a duration histogram, and a failing one a log record.
+Their export is a flush over OTLP/HTTP after every 200 spans. The rows for FastAPI, startup and the
+gateway include the export too. The log record's row and the Modbus rows don't, and the latter time
+a whole read from a simulated device on loopback.
 
 ## Method
 

@@ -16,7 +16,7 @@ import logging
 import os
 import sys
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
@@ -106,6 +106,21 @@ async def count_catalog_events(setup: str, flush: Flush | None = None) -> None:
 
     await count(f"log event, {setup}", join, flush)
     await count(f"catalog span, {setup}", read, flush)
+
+
+async def count_failing_spans(setup: str, flush: Flush) -> None:
+    reading = heliograph.default().spanning("modboss.read")
+
+    def order() -> None:
+        with suppress(ValueError), heliograph.span("probe.order", {"items": 1}):
+            raise ValueError("declined")
+
+    def read() -> None:
+        with suppress(ValueError), reading(schema="Tank", names=["level"], context={}):
+            raise ValueError("unreadable")
+
+    await count(f"failing span, {setup}", order, flush)
+    await count(f"failing catalog span, {setup}", read, flush)
 
 
 async def count_modbus_read(setup: str, flush: Flush | None = None) -> None:
@@ -220,6 +235,7 @@ async def with_configure() -> None:
     await count_catalog_events("configure()", flush)
     await count_modbus_read("configure()", flush)
     await count_cluster_request("configure()", flush)
+    await count_failing_spans("configure()", flush)
 
 
 async def with_instrument() -> None:

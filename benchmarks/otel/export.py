@@ -10,10 +10,13 @@ from __future__ import annotations
 from contextlib import closing, contextmanager
 from functools import partial
 from itertools import repeat
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
+from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.sdk._logs import LoggerProvider
+from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
 from opentelemetry.sdk.trace import TracerProvider
@@ -28,6 +31,7 @@ from heliograph.catalog import load
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
+    from opentelemetry._logs import Logger
     from opentelemetry.metrics import Meter
     from opentelemetry.sdk.trace.sampling import Sampler
     from opentelemetry.trace import Tracer
@@ -41,26 +45,35 @@ FLUSH_TIMEOUT_S = 60
 
 
 class SdkExport:
-    """The SDK's tracer and meter, with its OTLP exporters."""
+    """The SDK's tracer, meter and logger, with its OTLP exporters."""
 
     def __init__(self, endpoint: str) -> None:
         spans = OTLPSpanExporter(f"{endpoint}/v1/traces")
         reader = PeriodicExportingMetricReader(OTLPMetricExporter(f"{endpoint}/v1/metrics"))
-        self._tracers: TracerProvider = TracerProvider(shutdown_on_exit=False)
-        self._tracers.add_span_processor(BatchSpanProcessor(spans))
-        self._meters: MeterProvider = MeterProvider([reader], shutdown_on_exit=False)
-        self.tracer: Tracer = self._tracers.get_tracer(*SCOPE)
-        self.meter: Meter = self._meters.get_meter(*SCOPE)
+        logs = OTLPLogExporter(f"{endpoint}/v1/logs")
+        tracers = TracerProvider(shutdown_on_exit=False)
+        tracers.add_span_processor(BatchSpanProcessor(spans))
+        meters = MeterProvider([reader], shutdown_on_exit=False)
+        loggers = LoggerProvider(shutdown_on_exit=False)
+        loggers.add_log_record_processor(BatchLogRecordProcessor(logs))
+        self.providers: dict[str, Any] = {
+            "tracer_provider": tracers,
+            "meter_provider": meters,
+            "logger_provider": loggers,
+        }
+        self.tracer: Tracer = tracers.get_tracer(*SCOPE)
+        self.meter: Meter = meters.get_meter(*SCOPE)
+        self.logger: Logger = loggers.get_logger(*SCOPE)
 
     def flush(self) -> None:
-        """Export the queued spans and the metrics."""
-        self._tracers.force_flush(FLUSH_TIMEOUT_S * 1000)
-        self._meters.force_flush(FLUSH_TIMEOUT_S * 1000)
+        """Export the queued spans and log records, and the metrics."""
+        for provider in self.providers.values():
+            provider.force_flush(FLUSH_TIMEOUT_S * 1000)
 
     def close(self) -> None:
-        """Shut down both providers."""
-        self._tracers.shutdown()
-        self._meters.shutdown()
+        """Shut down the providers."""
+        for provider in self.providers.values():
+            provider.shutdown()
 
 
 @contextmanager

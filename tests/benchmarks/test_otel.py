@@ -4,10 +4,13 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
 
 import pytest
 
+from benchmarks.otel.single_span import SCENARIOS, with_heliograph, with_sdk
 from tests.benchmarks.support import run_module
+from tests.support.collectors import FakeCollector
 
 pytestmark = pytest.mark.slow
 
@@ -21,8 +24,8 @@ THRESHOLDS = {
     "spans and metrics of a Modbus read, configure(), exported": 0.35,
     "event exported as a log record, configure()": 0.5,
     "histogram with 100,000 tag values (over the cardinality limit), configure()": 1.60,
-    "CPU time of a span with an ID and no catalog, configure()": None,
-    "CPU time of a span with an ID and no catalog, instrument()": None,
+    "CPU time of a span and its histogram, configure(), with export": None,
+    "CPU time of a span and its histogram, instrument(), in the caller's thread": None,
 }
 
 
@@ -33,3 +36,31 @@ def test_every_threshold_is_measured() -> None:
     assert done.returncode == 0, done.stderr
     rows = {row["case"]: row["threshold"] for row in json.loads(done.stdout)["otel"]["rows"]}
     assert rows.items() >= THRESHOLDS.items()
+
+
+def export_one_span(create_side, scenario):
+    """Return the names of the exported items, and of their attributes."""
+    with FakeCollector() as collector:
+        with create_side(scenario, collector.endpoint()) as recorder, suppress(ValueError):
+            recorder.pay("A-17")
+        return (
+            [(span.name, span.status_message, set(span.attributes)) for span in collector.spans],
+            [(log.event_name, set(log.attributes)) for log in collector.logs],
+            {
+                metric.name
+                for metric in collector.metrics
+                if metric.name.startswith(scenario.namespace)
+            },
+        )
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [scenario for scenario in SCENARIOS if scenario.sdk_has_histogram != scenario.is_declared],
+    ids=lambda scenario: f"{scenario.name}, {scenario.setup}",
+)
+def test_both_sides_of_a_span_benchmark_export_the_same_items(scenario):
+    spans, logs, metrics = export_one_span(with_heliograph, scenario)
+
+    assert (len(spans), len(logs)) == (1, int(scenario.fails))
+    assert (spans, logs, metrics) == export_one_span(with_sdk, scenario)
