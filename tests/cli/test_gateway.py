@@ -93,6 +93,21 @@ def test_write_without_a_listening_gateway_suggests_the_service_socket(plant, ru
     assert "--socket /var/lib/heliograph/gateway.socket" in result.stderr
 
 
+def test_second_gateway_with_leases_exits_with_an_error(run_cli, workdir, monkeypatch):
+    monkeypatch.setattr("gc.set_threshold", Mock())
+    Path("pump.yaml").write_text("holding_registers: {limit: {address: 0, mode: rw}}")
+    pump = "{address: 'tcp://127.0.0.1:1', schema: pump.yaml, writes: {limit: {for: 60, safe: 6}}}"
+    Path("gateway.yaml").write_text(f"devices: {{pump: {pump}}}")
+    with socket.socket(socket.AF_UNIX) as first_gateway:
+        first_gateway.bind("gateway.socket")
+        first_gateway.listen()
+
+        result = run_cli("gateway", "gateway.yaml")
+
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "another gateway" in result.stderr
+
+
 def test_write_explains_who_may_use_the_socket(plant, run_cli, monkeypatch):
     # File permissions can't cause this error if the tests run as root.
     monkeypatch.setattr("socket.socket.connect", Mock(side_effect=PermissionError))

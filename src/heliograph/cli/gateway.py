@@ -93,13 +93,14 @@ def gateway(
     if check:
         _validate_config(config, output)
         return
+    from heliograph.apps.gateway.command_socket import AlreadyRunningError
     from heliograph.apps.gateway.runtime import run_process
     from heliograph.partisan import PartisanError
 
     log_to(output, "gateway")
     try:
         run_process(config, filter_log=not output.json, on_exit=partial(_print_summary, output))
-    except PartisanError as error:
+    except (AlreadyRunningError, PartisanError) as error:
         output.fail(ctx, ExitCode.UNREACHABLE, str(error))
 
 

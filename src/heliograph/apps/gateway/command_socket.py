@@ -21,6 +21,10 @@ _MAX_LINE_BYTES: Final = 64 * 1024
 """The maximum length of a line. Chosen to be about 100 times the typical length."""
 
 
+class AlreadyRunningError(OSError):
+    """Another gateway with the same file and state directory is running."""
+
+
 class CommandSocket:
     """Serves commands on a Unix socket.
 
@@ -34,6 +38,13 @@ class CommandSocket:
         self.path = path
         self._handler = handler
         self._server: asyncio.Server | None = None
+
+    def is_in_use(self) -> bool:
+        """Return whether a gateway is listening. A socket that one left behind doesn't count."""
+        with socket.socket(socket.AF_UNIX) as sock, suppress(OSError):
+            sock.connect(_shortest_path(self.path))
+            return True
+        return False
 
     async def listen(self) -> OSError | None:
         """Start listening unless already doing so. Return the error if that fails."""
