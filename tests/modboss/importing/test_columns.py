@@ -46,6 +46,18 @@ def test_every_heading_pattern_is_reached_by_its_example():
     assert shadowed == []
 
 
+def test_names_are_read_from_a_key_column(imported):
+    proposal = imported("Address,Range,Key,Type", "1,0-100,flow,INT16", "2,-,outside,INT16")
+
+    assert values_of(proposal, "name") == ["flow", "outside"]
+
+
+def test_name_column_takes_precedence_over_a_key_column(imported):
+    proposal = imported("Key,Address,Name,Type", "k1,1,Flow,INT16", "k2,2,Outside,INT16")
+
+    assert values_of(proposal, "name") == ["flow", "outside"]
+
+
 @pytest.mark.parametrize("heading", ["Model", "Unit ID", "Initial value", "Default"])
 def test_irrelevant_heading_has_no_role(heading):
     assert match_heading(heading) is None

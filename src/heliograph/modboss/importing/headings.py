@@ -210,6 +210,9 @@ def roles_of(row: list[str], overrides: Overrides = EMPTY) -> Columns:
         if heading == "registers" and len(columns["address"]) > 1:  # a register count
             columns["address"].remove(index)
             columns.setdefault("count", []).append(index)
+    keys = [index for index, heading in guessed.items() if heading == "key"]
+    if keys:  # next to a name, a key may only be a number
+        columns.setdefault("name", keys)
     if "address" in columns:
         return columns
 
