@@ -108,21 +108,6 @@ async def count_catalog_events(setup: str, flush: Flush | None = None) -> None:
     await count(f"catalog span, {setup}", read, flush)
 
 
-async def count_failing_spans(setup: str, flush: Flush) -> None:
-    reading = heliograph.default().spanning("modboss.read")
-
-    def order() -> None:
-        with suppress(ValueError), heliograph.span("probe.order", {"items": 1}):
-            raise ValueError("declined")
-
-    def read() -> None:
-        with suppress(ValueError), reading(schema="Tank", names=["level"], context={}):
-            raise ValueError("unreadable")
-
-    await count(f"failing span, {setup}", order, flush)
-    await count(f"failing catalog span, {setup}", read, flush)
-
-
 async def count_modbus_read(setup: str, flush: Flush | None = None) -> None:
     from heliograph.modboss import AsyncDevice, Schema, Tcp
 
@@ -235,7 +220,23 @@ async def with_configure() -> None:
     await count_catalog_events("configure()", flush)
     await count_modbus_read("configure()", flush)
     await count_cluster_request("configure()", flush)
-    await count_failing_spans("configure()", flush)
+
+
+async def failing_spans() -> None:
+    """Count failures in their own process, whose flushes have no other operation's series."""
+    flush = configure()
+    reading = heliograph.default().spanning("modboss.read")
+
+    def order() -> None:
+        with suppress(ValueError), heliograph.span("probe.order", {"items": 1}):
+            raise ValueError("declined")
+
+    def read() -> None:
+        with suppress(ValueError), reading(schema="Tank", names=["level"], context={}):
+            raise ValueError("unreadable")
+
+    await count("failing span, configure()", order, flush)
+    await count("failing catalog span, configure()", read, flush)
 
 
 async def with_instrument() -> None:
@@ -299,6 +300,7 @@ GROUPS = {
     "logging": logging_records,
     "web": web_service,
     "configure": with_configure,
+    "failures": failing_spans,
     "instrument": with_instrument,
     "no-handlers": without_handlers,
     "sdk": with_sdk,
