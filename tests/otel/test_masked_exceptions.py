@@ -123,7 +123,9 @@ def test_value_is_masked_in_each_form(app, collector, patient, message, expected
 
 
 @pytest.mark.security
-@pytest.mark.parametrize("patient", [REPORT, [{"text": REPORT}]], ids=["string", "nested"])
+@pytest.mark.parametrize(
+    "patient", [REPORT, [[[[[[[{"text": REPORT}]]]]]]]], ids=["string", "nested"]
+)
 @pytest.mark.parametrize(
     ("message", "expected"),
     [
@@ -132,7 +134,7 @@ def test_value_is_masked_in_each_form(app, collector, patient, message, expected
         (f"too long:\nread {REPORT!r}", "too long:\n***"),
         ("invalid:\nat Finding 299 is benign.", "invalid:\n***"),
         (f"can't parse {REPORT[:16]}...", "***"),
-        ("x" * 20_000, "***"),
+        ("x" * 40_000, "***"),
     ],
     ids=["unrelated", "punctuation", "repr", "last line", "start", "too long to check"],
 )
@@ -143,6 +145,66 @@ def test_long_value_only_masks_the_lines_that_quote_it(app, collector, patient, 
     attributes = collector.log("clinic.lookup.exception").attributes
     assert attributes["exception.message"] == expected
     assert attributes["exception.stacktrace"].endswith(f"\nValueError: {expected}\n")
+
+
+def retry_attributes(app, collector, error, attributes):
+    """Return the exported attributes of a span that sets them while it handles an exception."""
+    with app.telemetry.span("clinic.visit"):
+        try:
+            raise error
+        except type(error):
+            for key, value in attributes.items():
+                get_current_span().set_attribute(key, value)
+    app.flush()
+    return collector.span("clinic.visit").attributes
+
+
+def test_repr_that_quotes_a_long_value_is_masked_although_the_message_is_not(app, collector):
+    error = fail(app.telemetry, UnicodeEncodeError("ascii", REPORT * 9, 20, 21, "no"), REPORT)
+
+    exported = retry_attributes(app, collector, error, {"reason": f"Retry: {error!r}"})
+
+    assert exported == {"reason": "Retry: ***"}
+    assert message_of(error) == str(error)
+
+
+def test_source_line_of_a_syntax_error_in_a_long_value_is_masked(app):
+    error = SyntaxError("invalid syntax", ("<string>", 8, 1, "Finding 007 is benign\n"))
+
+    assert "benign" not in stacktrace_of(fail(app.telemetry, error, REPORT))
+
+
+def test_short_value_is_kept_alongside_a_long_one(app):
+    with heliograph.bind(patient=PATIENT):
+        error = fail(app.telemetry, ValueError(f"no record of {PATIENT}"), REPORT)
+
+    assert message_of(error) == "no record of ***"
+
+
+def test_secret_url_parameter_is_redacted_even_if_its_name_is_a_sensitive_value(app, collector):
+    error = fail(app.telemetry, OSError("refused"), {"grant_type": "password"})
+
+    retry_attributes(app, collector, error, {"url.full": "https://a.example/?password=hunter2"})
+
+    assert "hunter2" not in str(collector.batches)
+
+
+def test_too_many_values_do_not_mask_an_unrelated_attribute(app, collector):
+    errors = [fail(app.telemetry, KeyError(f"ada{n:04}"), f"ada{n:04}") for n in range(1001)]
+    group = ExceptionGroup("failed", errors)
+
+    exported = retry_attributes(app, collector, group, {"method": "POST", "reason": "no ada0007"})
+
+    assert exported == {"method": "POST", "reason": "***"}
+
+
+def test_ended_span_does_not_retain_a_message_that_quotes_a_long_value(app):
+    error = fail(app.telemetry, ValueError(REPORT), REPORT)
+    with app.telemetry.span("clinic.visit"):
+        span = get_current_span()
+        span.record_exception(error)
+
+    assert "benign" not in repr(vars(span))
 
 
 def test_long_value_is_not_retained(app):
@@ -188,7 +250,8 @@ def test_attributes_and_status_are_masked_for_the_providers_of_the_application(
             except KeyError:
                 get_current_span().set_attribute("reason", repr(error))
                 get_current_span().set_attributes({"cause": str(error)})
-                get_current_span().set_status(StatusCode.ERROR, str(error))
+            get_current_span().record_exception(error)
+            get_current_span().set_status(StatusCode.ERROR, str(error))
 
     _, visit = application.spans.get_finished_spans()
     assert dict(visit.attributes) == {"reason": "KeyError('***')", "cause": "'***'"}

@@ -28,10 +28,10 @@ from heliograph.plain import Limits, plain
 
 _MAX_EXCEPTIONS: Final = 10_000
 _MAX_CHARACTERS: Final = 4096  # of one exception's values; longer ones are checked, but not kept
-_MAX_CHECKED_MESSAGE: Final = 16_384  # each line of a value takes a pass over the message
+_MAX_CHECKED_MESSAGE: Final = 32_768  # each line of a value takes a pass over the message
 _PREFIX_LENGTH: Final = 16  # libraries often quote only the start of a long value
 _MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, only frames remain
-_LIMITS: Final = Limits(items=1024, text=sys.maxsize)
+_LIMITS: Final = Limits(depth=32, items=1024, text=sys.maxsize)
 _OMITTED_ITEMS: Final = lazy_pattern(r"(?:… )?\d+ more")  # how `plain` ends a truncated container
 _MAX_LOGGED_DEPTH: Final = 3  # reaches into a list of pairs in a record's arguments
 # Masking a shorter value would reveal it, as in `not *** valid grade`, so its whole line is masked.
@@ -48,8 +48,8 @@ class _Entry(NamedTuple):
     Attributes:
         identity: The result of `identity_of`.
         lines: The lines of the sensitive values.
-        checks: By the hash of values that are too long to keep, the hashes of the message lines
-            that don't quote them. Any other line is masked, including those of later exceptions.
+        checks: By the hash of a value that is too long to keep, the hashes of the message lines
+            that don't quote it. Any other line is masked, including those of later exceptions.
     """
 
     identity: object
@@ -120,7 +120,7 @@ def _find_exceptions(values: Iterable[Any], depth: int) -> Iterator[BaseExceptio
 def mask_texts(text: str, sensitive: Sequence[str]) -> str:
     """Mask the result of `sensitive_texts` in a string, except in the locations of stack frames."""
     parts = _FRAME.split(text) if sensitive else [text]
-    if len(sensitive) > _MAX_TEXTS:
+    if len(sensitive) > _MAX_TEXTS and any(map(text.__contains__, sensitive)):
         return "\n".join([*parts[1::2], REDACTED])
     for quoted in filter(text.__contains__, sensitive):
         parts[::2] = [replace_text(part, quoted, REDACTED) for part in parts[::2]]
@@ -132,29 +132,37 @@ def _remember(chain: Sequence[BaseException], values: list[object]) -> None:
 
     Each one needs them, because `except*` moves a group's members to a new group.
     """
-    if chain:
-        values += _sensitive_bound_values()
-    texts = frozenset(text.strip() for value in values for text in _texts_of(value)) - {""}
-    lines = {line for text in texts for line in _revealing_lines(text)}
-    clean_lines = None
-    for link in chain if texts else ():
-        identity = identity_of(link)
-        entry = _remembered.setdefault(id(identity), _Entry(identity, set(), {}))
-        if sum(map(len, entry.lines | lines)) <= _MAX_CHARACTERS:
-            entry.lines.update(lines)
-        else:
-            if clean_lines is None:
-                clean_lines = _hash_clean_lines(chain, texts, lines)
-            entry.checks[hash(texts)] = clean_lines
+    if not chain:
+        return
+    for value in *values, *_sensitive_bound_values():
+        if texts := frozenset(map(str.strip, _texts_of(value))) - {""}:
+            _remember_texts(chain, texts)
+
+
+def _remember_texts(chain: Sequence[BaseException], texts: frozenset[str]) -> None:
+    """Keep the lines of one value's texts or, if they are too long, check the messages for them."""
+    entries = []
+    for identity in map(identity_of, chain):
+        entries.append(_remembered.setdefault(id(identity), _Entry(identity, set(), {})))
         if len(_remembered) > _MAX_EXCEPTIONS:
             _remembered.popitem(last=False)
+    if all(hash(texts) in entry.checks for entry in entries):
+        return
+    lines = {line for text in texts for line in _revealing_lines(text)}
+    if all(sum(map(len, entry.lines | lines)) <= _MAX_CHARACTERS for entry in entries):
+        for entry in entries:
+            entry.lines.update(lines)
+    else:
+        clean_lines = _hash_clean_lines(chain, texts, lines)
+        for entry in entries:
+            entry.checks[hash(texts)] = clean_lines
 
 
 def _hash_clean_lines(
     chain: Sequence[BaseException], texts: frozenset[str], lines: set[str]
 ) -> frozenset[int]:
     """Return the hashes of the message lines that quote neither a text's start nor its `lines`."""
-    message = "\n".join(_message_lines(chain))
+    message = "\n".join(line for line in _message_lines(chain) if len(line) <= _MAX_CHECKED_MESSAGE)
     if len(message) > _MAX_CHECKED_MESSAGE or any(map(_OMITTED_ITEMS.fullmatch, texts)):
         return frozenset()
     parts = {text[:_PREFIX_LENGTH] for text in texts}
@@ -204,10 +212,13 @@ def _long_items(value: object) -> Iterator[str]:
 
 
 def _message_lines(chain: Iterable[BaseException]) -> Iterator[str]:
+    """Yield the lines in which a stack trace or a library may print the exceptions."""
     for link in chain:
         with suppress(Exception):  # a broken __str__ can raise anything
             for part in *getattr(link, "__notes__", ()), link:
                 yield from _lines_of(str(part))
+            source = link.text if isinstance(link, SyntaxError) else None
+            yield from _lines_of(f"{link!r}\n{source or ''}")
 
 
 def _revealing_lines(text: str) -> Iterator[str]:
