@@ -55,8 +55,9 @@ class MisbehaviorSimulation(Simulation):
         raise NotImplementedError
 
     def on_event(self, event, _measurements, metadata):
-        # Nobody else writes to the device.
-        self.check(event != "gateway.write.overruled", "lease-given-up", metadata)
+        # Nobody else writes to the device. After a lease, a power cut can look like another client.
+        if event == "gateway.write.overruled":
+            self.check(int(metadata["old"]) == SAFE_VALUE, "lease-given-up", metadata)
 
     async def call(self, port, write):
         """Send a write through the proxy, and return whether it was confirmed."""
