@@ -60,8 +60,8 @@ def outcomes(events):
     return [event.event.rpartition(".")[2] for event in events]
 
 
-def misread(device, *readings):
-    """Script the next readings of `limit`. None is an exception response."""
+def misread(device, *readings, register=10):
+    """Script the next readings of a register. For `limit`, None is an exception response."""
     pending = list(readings)
     fetch = device.fetch
     failures = {number for number, value in enumerate(readings, 1) if value is None}
@@ -69,7 +69,7 @@ def misread(device, *readings):
         device.inject(Refuse(4), names="limit", only="read", calls=failures)
 
     def fetch_or_misread(object_type, address, count):
-        if address == 10 and pending and pending[0] is not None:
+        if address == register and pending and pending[0] is not None:
             return [pending.pop(0)]
         return fetch(object_type, address, count)
 
@@ -255,6 +255,44 @@ async def test_repeat_of_one_bit_does_not_carry_the_failed_write_of_another(tmp_
 
 @pytest.mark.medium
 @virtual_time
+async def test_repeat_of_one_bit_does_not_undo_the_failed_write_of_another(tmp_path):
+    writes = {"pump": {**SWITCH_LEASE, "repeats": True}, "fan": {}}
+    async with site(tmp_path, writes) as (gateway, device, _):
+        device["fan"] = True
+        await gateway.write("pump", pump=True)
+        await asyncio.sleep(11)
+        await fail(gateway, device, ApplyAfter(1.5), Silence(), fan=False)
+        await asyncio.sleep(20)
+        assert (device["pump"], device["fan"]) == (True, False)
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_block_that_a_shutdown_interrupts_is_not_written_after_the_restart(tmp_path):
+    device_file = "holding_registers: {low: {address: 0, mode: rw}, high: {address: 1, mode: rw}}"
+    writes = {"low": LEASE, "high": LEASE}
+    proxied = gateway_with_proxy(tmp_path, device_file, {}, writes=writes, timeout=20)
+    async with proxied as (gateway, device, client):
+        device.inject(LOST_REQUEST, only="write", times=1)
+        request = asyncio.ensure_future(client.write_registers(0, [32, 32]))
+        await asyncio.sleep(1)
+        await gateway.restart()
+        await asyncio.sleep(15)
+        request.cancel()
+        await asyncio.gather(request, return_exceptions=True)
+    assert written(device) == [SAFE, SAFE]
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_shutdown_warns_that_the_device_may_hold_a_failed_value(tmp_path, caplog):
+    async with charger(tmp_path) as (gateway, device, _):
+        await fail(gateway, device, limit=10)
+    assert "may hold 10" in caplog.text
+
+
+@pytest.mark.medium
+@virtual_time
 async def test_lease_survives_the_loss_of_the_failed_value_from_its_record(tmp_path):
     """Version 0.7.0 drops that field when it saves or shares the record."""
     async with charger(tmp_path) as (gateway, device, _):
@@ -345,15 +383,30 @@ async def test_bad_reading_is_not_taken_for_the_rounded_value(tmp_path, after_s)
 
 
 @pytest.mark.medium
+@pytest.mark.parametrize("has_lease", [False, True])
 @virtual_time
-async def test_write_that_a_bad_reading_made_redundant_is_restored(tmp_path):
+async def test_bad_reading_does_not_make_a_write_look_redundant(tmp_path, has_lease):
     async with charger(tmp_path) as (gateway, device, _):
-        await gateway.write("pump", limit=16)
-        await asyncio.sleep(25)
+        if has_lease:
+            await gateway.write("pump", limit=16)
+            await asyncio.sleep(25)
         misread(device, 0)
         await gateway.write("pump", limit=0)
+        assert device["limit"] == 0
         await asyncio.sleep(62)
-    assert written(device) == [16, 0, SAFE]
+    assert device["limit"] == SAFE
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("readings", [[1, 65535], [1, 1, 65535]])
+@virtual_time
+async def test_repeat_of_a_bit_does_not_write_a_bad_reading_to_its_register(tmp_path, readings):
+    async with charger(tmp_path, "pump", safe=False, repeats=True) as (gateway, device, _):
+        await gateway.write("pump", pump=True)
+        await asyncio.sleep(17)
+        misread(device, *readings, register=20)
+        await asyncio.sleep(10)
+    assert device.fetch("holding_register", 20, 1) == [1]
 
 
 @pytest.mark.medium

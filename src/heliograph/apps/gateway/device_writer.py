@@ -209,6 +209,9 @@ class DeviceWriter:
         ]
         if any(mapping.readable for mapping in mappings):
             [held] = await unit.read("holding_register", address, 1)
+            # One bad reading would overwrite the register's other bits.
+            if [held] != await unit.read("holding_register", address, 1):
+                [held] = await unit.read("holding_register", address, 1)
             register = held
             for mapping in mappings:
                 if self.settling.get(mapping.name) is not None:

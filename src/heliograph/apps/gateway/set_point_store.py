@@ -151,7 +151,7 @@ class SetPointStore:
         self._points[point.key] = point
         self._committed.pop(point.key, None)
         self._send(point)
-        await self._save_or_warn()
+        await self.save_or_warn()
 
     def _expires_on_device(self, point: SetPoint) -> bool:
         """Return whether the device's watchdog or timer reverts the value without a gateway."""
@@ -181,7 +181,7 @@ class SetPointStore:
         """Discard a set point."""
         del self._points[key]
         self._committed.pop(key, None)
-        await self._save_or_warn()
+        await self.save_or_warn()
 
     def receive(self, message: Mapping[str, Any], *, delayed: bool = False) -> None:
         """Merge a set point from another gateway, if it is newer and has a local write rule.
@@ -228,7 +228,7 @@ class SetPointStore:
         """Start saving any unsaved changes, unless a save is still running."""
         if self._dirty and (self._save_task is None or self._save_task.done()):
             self._dirty = False
-            self._save_task = asyncio.create_task(self._save_or_warn())
+            self._save_task = asyncio.create_task(self.save_or_warn())
 
     async def close(self) -> None:
         """Save and share the latest renewals, and save any other changes."""
@@ -238,7 +238,7 @@ class SetPointStore:
         if self._save_task is not None:
             await self._save_task
         if self._dirty:
-            await self._save_or_warn()
+            await self.save_or_warn()
 
     async def _save(self) -> None:
         async with self._save_lock:
@@ -247,7 +247,8 @@ class SetPointStore:
             content = json.dumps(document, indent=1).encode()
             await asyncio.to_thread(write_bytes, self._path, content)
 
-    async def _save_or_warn(self) -> None:
+    async def save_or_warn(self) -> None:
+        """Save all set points now, and log a failure instead of raising it."""
         try:
             await self._save()
             self._save_failed = False

@@ -351,8 +351,7 @@ def plan_write(
     if changes:
         point = _start_change(point, write.value, current, now, readable=write.readable)
     elif point.value != write.value:  # another client has already written this value
-        replaced = point.value if point.owes_safe_value else None  # in case the reading was bad
-        point = replace(point, value=write.value, before=current, replaced=replaced, rounded=None)
+        point = replace(point, value=write.value, before=current, replaced=None, rounded=None)
     point = replace(
         point,
         safe=rule.safe,
@@ -404,7 +403,7 @@ def mark_failed(
     if attempted.until and (point is None or not point.owes_safe_value):
         point = replace(attempted, value=attempted.safe, replaced=attempted.value, rounded=None)
     elif point is None or not (point.owes_safe_value or point.in_flight):
-        point = replace(attempted, value=current, rounded=None)  # the bits for others to preserve
+        point = replace(attempted, value=None, rounded=current)  # a bit that no lease may carry
     # A reading proves nothing if the device may have held the value already.
     is_confirmable = current is not None and attempted.value not in (current, point.value)
     return replace(
