@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import math
 import random
+from enum import Enum
 from uuid import UUID
 
 from heliograph.catalog.new.scalars import to_scalar
@@ -31,3 +32,10 @@ def test_shortcut_for_builtin_numbers_agrees_with_the_general_conversion():
     for number in numbers:
         subclass = type("Subclass", (type(number),), {})  # only exact types take the shortcut
         assert repr(to_scalar(number)) == repr(to_scalar(subclass(number)))
+
+
+def test_boolean_stays_a_boolean_inside_an_enum_member():
+    switch = Enum("Switch", {"ON": True})
+
+    assert to_scalar(True) is True
+    assert to_scalar(switch.ON) is True
