@@ -9,6 +9,7 @@ import weakref
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from traceback import format_exception
+from types import MappingProxyType
 
 import pytest
 from opentelemetry.sdk.trace.sampling import ALWAYS_OFF
@@ -166,6 +167,15 @@ def test_repr_that_quotes_a_long_value_is_masked_although_the_message_is_not(app
 
     assert exported == {"reason": "Retry: ***"}
     assert message_of(error) == str(error)
+
+
+@pytest.mark.parametrize("wrap", [Error, lambda error: MappingProxyType({"reason": str(error)})])
+def test_exception_inside_a_result_or_a_read_only_mapping_is_masked(app, collector, wrap):
+    error = fail(app.telemetry, KeyError(PATIENT))
+
+    retry_attributes(app, collector, error, {"outcome": wrap(error)})
+
+    assert PATIENT not in str(collector.batches)
 
 
 def test_source_line_of_a_syntax_error_in_a_long_value_is_masked(app):

@@ -140,7 +140,7 @@ def _remember(chain: Sequence[BaseException], values: list[object]) -> None:
 
 
 def _remember_texts(chain: Sequence[BaseException], texts: frozenset[str]) -> None:
-    """Keep the lines of one value's texts or, if they are too long, check the messages for them."""
+    """Keep the lines of one value or, if they are too long, check the messages for them."""
     entries = []
     for identity in map(identity_of, chain):
         entries.append(_remembered.setdefault(id(identity), _Entry(identity, set(), {})))
@@ -161,7 +161,7 @@ def _remember_texts(chain: Sequence[BaseException], texts: frozenset[str]) -> No
 def _hash_clean_lines(
     chain: Sequence[BaseException], texts: frozenset[str], lines: set[str]
 ) -> frozenset[int]:
-    """Return the hashes of the message lines that quote neither a text's start nor its `lines`."""
+    """Return the hashes of the message lines that contain no prefix or line of the value."""
     message = "\n".join(line for line in _message_lines(chain) if len(line) <= _MAX_CHECKED_MESSAGE)
     if len(message) > _MAX_CHECKED_MESSAGE or any(map(_OMITTED_ITEMS.fullmatch, texts)):
         return frozenset()
