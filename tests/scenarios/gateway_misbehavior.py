@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import time
+from abc import ABC, abstractmethod
 
 from tests.scenarios.gateway_plant import (
     DEVICE_FAILURE,
@@ -43,16 +44,16 @@ def add_misbehavior(rng, scenario):
     return Scenario(*steps, **scenario.settings)
 
 
-class MisbehaviorSimulation(Simulation):
+class MisbehaviorSimulation(Simulation, ABC):
     """A subclass provides `device`, `unique_values` and `active_ports`."""
 
     def __init__(self, scenario):
         super().__init__(scenario)
         self.failed_writes = []
 
+    @abstractmethod
     def active_ports(self):
         """Return the proxy ports of the gateways that poll the device."""
-        raise NotImplementedError
 
     def on_event(self, event, _measurements, metadata):
         # Nobody else writes to the device. After a lease, a power cut can look like another client.
