@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import socket
+import sys
 from collections.abc import Callable
 from importlib import import_module
 from pathlib import Path
@@ -16,6 +17,7 @@ from heliograph.apps.gateway import DEFAULT
 from heliograph.cli import ExitCode
 from tests.support.cli import RunCli
 from tests.support.ports import free_port
+from tests.support.processes import run_process
 
 BOILER = "schema: Boiler\ncoils: {pump: 0}\nholding_registers: {setpoint: 1}\n"
 GATEWAY = "devices: {boiler-1: {address: tcp://127.0.0.1, schema: boiler.yaml}}\n"
@@ -93,8 +95,8 @@ def test_write_without_a_listening_gateway_suggests_the_service_socket(plant, ru
     assert "--socket /var/lib/heliograph/gateway.socket" in result.stderr
 
 
-def test_second_gateway_with_leases_exits_with_an_error(run_cli, workdir, monkeypatch):
-    monkeypatch.setattr("gc.set_threshold", Mock())
+@pytest.mark.medium
+def test_second_gateway_with_leases_exits_with_an_error(workdir):
     Path("pump.yaml").write_text("holding_registers: {limit: {address: 0, mode: rw}}")
     pump = "{address: 'tcp://127.0.0.1:1', schema: pump.yaml, writes: {limit: {for: 60, safe: 6}}}"
     Path("gateway.yaml").write_text(f"devices: {{pump: {pump}}}")
@@ -102,9 +104,10 @@ def test_second_gateway_with_leases_exits_with_an_error(run_cli, workdir, monkey
         first_gateway.bind("gateway.socket")
         first_gateway.listen()
 
-        result = run_cli("gateway", "gateway.yaml")
+        command = [sys.executable, "-m", "heliograph", "gateway", "gateway.yaml"]
+        result = run_process(*command, cwd=workdir)
 
-    assert result.exit_code == ExitCode.UNREACHABLE
+    assert result.returncode == ExitCode.UNREACHABLE
     assert "another gateway" in result.stderr
 
 
