@@ -357,6 +357,13 @@ def test_binding_the_field_covers_inner_spans(app, collector):
     assert PATIENT not in str(collector.batches)
 
 
+def test_binding_the_field_covers_an_attribute_that_is_set_inside_the_span(app, collector):
+    with heliograph.bind(patient=PATIENT):
+        exported = retry_attributes(app, collector, KeyError(PATIENT), {"reason": f"no {PATIENT}"})
+
+    assert exported == {"reason": "no ***"}
+
+
 def test_exception_is_neither_changed_nor_kept_alive(app):
     class MissingError(Exception):
         pass
