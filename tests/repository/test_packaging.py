@@ -28,6 +28,7 @@ CATALOGS = {
     for path in (PROJECT / "catalogs").rglob("*")
     if path.is_file()
 }
+ONE_PAGE = "docs/start/one-page.md"
 EXTRAS = {
     "all",
     "beam",
@@ -249,6 +250,33 @@ def test_installed_wheel_writes_the_alertmanager_files(installed: Path, tmp_path
     assert {path.name: path.read_text("utf-8") for path in tmp_path.iterdir()} == {
         path.name: path.read_text("utf-8") for path in example.iterdir()
     }
+
+
+def test_installed_wheel_has_the_one_page_summary_that_its_docstring_names(installed: Path) -> None:
+    program = (
+        "import sys; sys.path.insert(0, sys.argv[1]); import heliograph; print(heliograph.__doc__)"
+    )
+
+    docstring = run("-c", program, installed)
+
+    assert "`one-page.md`" in docstring
+    assert f"`{ONE_PAGE}`" in docstring
+    (page,) = (installed / "heliograph").glob("*.md")
+    assert page.name == "one-page.md"
+    assert page.read_bytes() == (PROJECT / ONE_PAGE).read_bytes()
+
+
+def test_editable_install_copies_nothing_that_could_go_stale(tmp_path: Path) -> None:
+    program = (
+        "import os, sys; from hatchling.build import build_editable;"
+        "os.chdir(sys.argv[1]); print(build_editable(sys.argv[2]))"
+    )
+
+    name = run("-c", program, PROJECT, tmp_path).strip()
+
+    with zipfile.ZipFile(tmp_path / name) as archive:
+        (path_file,) = (path for path in archive.namelist() if ".dist-info/" not in path)
+        assert Path(archive.read(path_file).decode().strip()) == PROJECT / "src"
 
 
 def test_editable_install_finds_catalogs_in_the_checkout() -> None:
