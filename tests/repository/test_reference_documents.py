@@ -1,19 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
 """The Partisan and ModBoss catalogs match the reference documents and fill in their gaps.
 
-The documents are prose in different formats, so each has its own parser.
+The documents are prose in different formats, so each has its own parser. The manual's page that
+compares the events with their originals is checked against both the documents and the catalogs.
 """
 
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import pytest
 
 from heliograph.catalog import load
+from tests.support.processes import REPOSITORY
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -33,6 +35,7 @@ class Documented:
     name: str
     measurements: frozenset[str] = frozenset()
     metadata: frozenset[str] = frozenset()
+    original_name: str = field(default="", compare=False)
 
 
 def partisan() -> dict[str, Documented]:
@@ -40,18 +43,20 @@ def partisan() -> dict[str, Documented]:
     text = (REFERENCE / "partisan-telemetry-events.md").read_text("utf-8")
     documented = {}
     for name in re.findall(r"^\* `\[([a-z_, ]+)\]`", text, re.MULTILINE):
-        documented[_dotted(name)] = Documented(_dotted(name))
+        documented[_dotted(name)] = Documented(_dotted(name), original_name=f"[{name}]")
     *_, last_line = text.splitlines()
     group, *names = re.findall(r"[a-z_]+", last_line.partition("(")[0])
     for name in names:
         full = f"partisan.{MISSPELT.get(group, group)}.{MISSPELT.get(name, name)}"
-        documented[full] = Documented(full)
+        documented[full] = Documented(full, original_name=f"{group} {name}")
     for section in re.split(r"^###? ", text, flags=re.MULTILINE):
         head = re.match(r"\[([a-z_, ]+)\]\n", section)
         if head is not None:
             measurements, metadata = re.findall(r"```erlang\n(.*?)```", section, re.DOTALL)
             name = _dotted(head[1])
-            documented[name] = Documented(name, _erlang_keys(measurements), _erlang_keys(metadata))
+            documented[name] = Documented(
+                name, _erlang_keys(measurements), _erlang_keys(metadata), f"[{head[1]}]"
+            )
     return documented
 
 
@@ -68,7 +73,9 @@ def modboss() -> dict[str, Documented]:
     documented = {}
     for name, measurements, metadata in events:
         event = _dotted(name.replace(":", ""))
-        documented[event] = Documented(event, _elixir_keys(measurements), _elixir_keys(metadata))
+        documented[event] = Documented(
+            event, _elixir_keys(measurements), _elixir_keys(metadata), f"[{name}]"
+        )
     return documented
 
 
@@ -267,3 +274,102 @@ class TestModboss:
         event = modboss_events["modboss.read.stop"]
 
         assert [use.field.attribute for use in event.metadata if use.key == key] == [None]
+
+
+class Row(NamedTuple):
+    """A row of the page that compares the events with their originals."""
+
+    original_name: str
+    name: str
+    emitted_when: str
+    differences: str
+
+    @property
+    def added_keys(self) -> frozenset[str]:
+        """The keys in the sentence of the form "Adds `a`, `b`."."""
+        sentence = re.search(r"Adds [^.]*", self.differences)
+        return frozenset(re.findall(r"`(\w+)`", sentence[0]) if sentence else ())
+
+
+def page_section(heading: str) -> str:
+    page = (REPOSITORY / "docs/start/components.md").read_text("utf-8")
+    return page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+
+
+def table_rows(text: str) -> list[Row]:
+    """The rows of all tables in the text, without their headers."""
+    rows = []
+    for body in re.findall(r"(?m)^\| --- .*\n((?:\|.*\n)+)", text):
+        for line in body.splitlines():
+            original_name, name, when, differences = map(str.strip, line.strip("|").split("|"))
+            rows.append(Row(original_name.strip("`"), name.strip("`"), when, differences))
+    return rows
+
+
+def all_keys(event: EventSpec) -> frozenset[str]:
+    return keys(event.measurements) | keys(event.metadata)
+
+
+DOCUMENTED = {"Partisan": PARTISAN, "ModBoss": MODBOSS}
+
+# The keys that heliograph adds to all events of a component, which the rows don't repeat.
+COMMON_KEYS = {
+    "Partisan": {"node"},
+    "ModBoss": {
+        "telemetry_span_context",
+        "server_address",
+        "server_port",
+        "network_transport",
+        "network_protocol",
+        "unit_id",
+    },
+}
+
+
+@pytest.fixture(scope="module")
+def events(
+    partisan_events: dict[str, EventSpec], modboss_events: dict[str, EventSpec]
+) -> dict[str, EventSpec]:
+    return partisan_events | modboss_events
+
+
+class TestComponentsPage:
+    @pytest.mark.parametrize("component", DOCUMENTED)
+    def test_each_documented_event_has_one_row_with_both_names(self, component: str) -> None:
+        rows = table_rows(page_section(component))
+
+        assert sorted((row.original_name, row.name) for row in rows) == sorted(
+            (event.original_name, event.name) for event in DOCUMENTED[component].values()
+        )
+        assert all(row.emitted_when and row.differences for row in rows)
+
+    @pytest.mark.parametrize("component", DOCUMENTED)
+    def test_rows_list_exactly_the_keys_that_the_catalog_adds(
+        self, component: str, events: dict[str, EventSpec]
+    ) -> None:
+        expected = {}
+        for name, documented in DOCUMENTED[component].items():
+            added = all_keys(events[name]) - documented.measurements - documented.metadata
+            if name.endswith(".exception"):  # the page says once that it may have the keys of stop
+                span = name.removesuffix(".exception")
+                added -= all_keys(events[f"{span}.stop"]) - all_keys(events[f"{span}.start"])
+            expected[name] = added - COMMON_KEYS[component]
+
+        assert {row.name: row.added_keys for row in table_rows(page_section(component))} == expected
+
+    @pytest.mark.parametrize("component", DOCUMENTED)
+    def test_common_keys_are_named_above_the_tables(
+        self, component: str, events: dict[str, EventSpec]
+    ) -> None:
+        introduction = page_section(component).partition("\n|")[0]
+
+        assert COMMON_KEYS[component] <= set(re.findall(r"`(\w+)`", introduction))
+        for name in DOCUMENTED[component]:
+            assert COMMON_KEYS[component] <= all_keys(events[name])
+
+    def test_gauges_table_has_exactly_the_polled_events(self, events: dict[str, EventSpec]) -> None:
+        gauges = page_section("Partisan").partition("\n### Gauges\n")[2]
+
+        assert {row.name for row in table_rows(gauges)} == {
+            name for name in PARTISAN if "poll_with" in (events[name].note or "")
+        }
