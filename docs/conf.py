@@ -25,6 +25,7 @@ extensions = [
     "api_links",
     "api_signatures",
     "api_types",
+    "llms_txt",
     "markdown_links",
 ]
 source_suffix = {".md": "markdown"}
