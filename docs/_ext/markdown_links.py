@@ -24,7 +24,15 @@ PLACEHOLDERS = {
 }
 LINKED_PATH = re.compile(r"(?<=\]\()[\w./-]+\.\w+(?=[#)])")
 API_PAGE = re.compile(r"(?<=\]\()[\w./-]+\.md(?=#heliograph\.)")
-APPLICATION_REFERENCE = "applications/reference"
+# The entries of an index page. Its other links are cross-references, which the sidebar omits.
+LIST_ENTRY = re.compile(r"(?m)^- \[(.+?)\]\(([\w./-]+)\.md\)")
+TABLE_ENTRY = re.compile(r"(?m)^\|.*?\]\(([\w./-]+)\.md\)")
+# These indexes list pages in tables. Those under a subheading belong to other sections' sidebars.
+REFERENCE_INDEXES = ("reference/api/index", "reference/events/index")
+# Only the upgrade page links to this one, so the sidebar omits it.
+EARLIER_UPGRADES = "upgrading-earlier"
+# An orphan needn't be in the navigation.
+ORPHAN = "---\norphan: true\n---\n"
 
 
 def convert_links(app: Sphinx, docname: str, source: list[str]) -> None:
@@ -33,8 +41,7 @@ def convert_links(app: Sphinx, docname: str, source: list[str]) -> None:
     origin = next((file for file, placeholder in PLACEHOLDERS.items() if placeholder == page), page)
     if origin != page:
         app.env.note_dependency(origin)
-        # An orphan needn't be in the navigation.
-        source[0] = "---\norphan: true\n---\n" + origin.read_text(encoding="utf-8")
+        source[0] = ORPHAN + origin.read_text(encoding="utf-8")
 
     def relocate(link: re.Match[str]) -> str:
         target = (origin.parent / link[0]).resolve()
@@ -46,25 +53,25 @@ def convert_links(app: Sphinx, docname: str, source: list[str]) -> None:
 
 
 def add_navigation(_app: Sphinx, docname: str, source: list[str]) -> None:
-    """Append a toctree to an index page for the links under each of its headings."""
-    if docname == APPLICATION_REFERENCE:
-        # Use the links' text, because an application's API and events have similar titles.
-        links = re.findall(r"(?m)^- \[(.+)\]\((.+)\.md\)$", source[0])
-        source[0] += format_toctree(f"{title} <{page}>" for title, page in links)
-        return
-    if not docname.endswith("index"):
-        return
+    """Append toctrees to an index page, so that the sidebar shows its entries below it."""
     sections = re.split(r"(?m)^(?=## )", source[0])
-    if docname == "index":
-        # The home page's introduction links to pages that its table of contents lists again.
-        del sections[0]
-    else:
-        # The sidebar shows the applications' pages under APPLICATION_REFERENCE instead.
-        sections = [section for section in sections if not section.startswith("## Applications\n")]
-    for section in sections:
-        if pages := dict.fromkeys(re.findall(r"\]\((\w[\w./-]*)\.md\)", section)):
-            heading = re.match(r"## (.+)", section)
-            source[0] += format_toctree(pages, caption=heading[1] if heading else None)
+    if docname == EARLIER_UPGRADES:
+        source[0] = ORPHAN + source[0]
+    elif docname in REFERENCE_INDEXES:
+        source[0] += format_toctree(TABLE_ENTRY.findall(sections[0]))
+    elif docname == "index":
+        for section in sections[1:]:
+            heading = section.partition("\n")[0].removeprefix("## ")
+            source[0] += format_toctree(list_entries(section), caption=heading)
+    elif docname.endswith("/index"):
+        source[0] += format_toctree(list_entries(source[0]))
+
+
+def list_entries(text: str) -> list[str]:
+    """Return a toctree entry for each list item that starts with a link to a page."""
+    # The link's text is the label, because a page's title may repeat its section's name. A label
+    # can't contain markup.
+    return [f"{label.replace('`', '')} <{page}>" for label, page in LIST_ENTRY.findall(text)]
 
 
 def format_toctree(entries: Iterable[str], caption: str | None = None) -> str:

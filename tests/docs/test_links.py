@@ -13,14 +13,16 @@ import pytest
 from tests.docs.api_entries import list_entries, resolve_entry
 from tests.support.processes import REPOSITORY
 
-DIRECTORIES = (REPOSITORY, REPOSITORY / "docs", REPOSITORY / "examples")
+DOCS = REPOSITORY / "docs"
+EARLIER_UPGRADES = DOCS / "upgrading-earlier.md"
+DIRECTORIES = (REPOSITORY, DOCS, REPOSITORY / "examples")
 PAGES = sorted(
     {
         *REPOSITORY.glob("*.md"),
         REPOSITORY / "tests" / "README.md",
         *(path for directory in DIRECTORIES[1:] for path in directory.rglob("*.md")),
     }
-    - set((REPOSITORY / "docs" / "_build").rglob("*"))
+    - set((DOCS / "_build").rglob("*"))
 )
 BLOCK = re.compile(r"(?ms)^(`{3,}).*?^\1$")
 CODE = re.compile(r"`[^`\n]+`")
@@ -50,17 +52,19 @@ def test_broken_links_are_found(tmp_path):
 
 @pytest.mark.medium
 def test_every_page_is_in_an_index():
-    missing = [
-        str(page.relative_to(REPOSITORY))
-        for page in PAGES
-        if page.is_relative_to(REPOSITORY / "docs")
-        and page != REPOSITORY / "docs" / "index.md"
-        and not is_placeholder(page)
-        and page not in listed(index_of(page))
-        and page not in listed(REPOSITORY / "docs" / "applications" / "reference.md")
-    ]
+    pages = {page for page in PAGES if page.is_relative_to(DOCS) and not is_placeholder(page)}
+    indexed = {target for page in pages if page.name == "index.md" for target in linked_from(page)}
 
-    assert missing == [], "link them in docs/index.md"
+    missing = pages - indexed - {DOCS / "index.md", EARLIER_UPGRADES}
+
+    assert missing == set(), "list them in the index.md of their section"
+
+
+@pytest.mark.medium
+def test_only_the_upgrade_page_links_to_earlier_upgrades():
+    linking = [page for page in PAGES if EARLIER_UPGRADES in linked_from(page)]
+
+    assert linking == [DOCS / "upgrading.md"]
 
 
 def test_api_links_need_an_entry_on_that_page(tmp_path):
@@ -111,15 +115,10 @@ def prose(page):
     return CODE.sub("code", BLOCK.sub("", page.read_text(encoding="utf-8")))
 
 
-def index_of(page):
-    """Return the index in the page's directory if there is one, or else the manual's."""
-    local = page.parent / "index.md"
-    return local if local != page and local.exists() else REPOSITORY / "docs" / "index.md"
-
-
-def listed(index):
-    links = LINK.findall(index.read_text(encoding="utf-8"))
-    return {Path(os.path.normpath(index.parent / target)) for _, _, target in links}
+def linked_from(page):
+    """Return the other files that a page links to."""
+    files = {target.partition("#")[0] for _, _, target in LINK.findall(prose(page))}
+    return {Path(os.path.normpath(page.parent / file)) for file in files if file}
 
 
 @cache

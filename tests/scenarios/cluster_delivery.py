@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks each message against the delivery guarantees in docs/clustering/messaging.md.
 
-Every exception that this oracle makes is documented there, or in limits.md or edge-cases.md in
-docs/reference. Times are readings of the virtual clock, which are all distinct, so they also order
-the history.
+Every exception that this oracle makes is documented there, or in docs/clustering/limits.md. Times
+are readings of the virtual clock, which are all distinct, so they also order the history.
 """
 
 from __future__ import annotations

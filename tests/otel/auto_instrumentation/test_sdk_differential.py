@@ -2,7 +2,7 @@
 """The same seeded API calls export the same data through heliograph as through the installed SDK.
 
 The providers reimplement parts of the SDK, so `make newest` runs this test to detect changes in new
-versions. The differences that it accepts are listed in docs/reference/edge-cases.md. Set
+versions. The differences that it accepts are listed in docs/integrations/limits.md. Set
 `HELIOGRAPH_TEST_SEED` to try other call sequences.
 """
 
