@@ -18,7 +18,6 @@ from heliograph.catalog.outputs.alerts import subject_names
 from heliograph.catalog.outputs.dashboard.panels import (
     GRID_COLUMNS,
     WINDOW,
-    WINDOW_S,
     Json,
     build_chart,
     escape_variables,
@@ -155,7 +154,7 @@ def _build_panels(metric: MetricSpec, queries: Queries) -> Iterator[Json]:
     yield build_panel(metric, queries)
     counts_failures = otel_instrument(metric) == "histogram" and metric.error_type
     if queries.is_operation(metric) or counts_failures:
-        rate = f"{queries.increase(metric, queries.labels(metric), WINDOW)} / {WINDOW_S}"
+        rate = queries.rate(metric, queries.labels(metric), WINDOW)
         title = _fit_title(humanize(short_name(metric)), " rate")
         lines = {_build_legend(metric) or metric.name: rate}
         yield build_chart(title, f"The number of values in `{metric.name}`", "ops", lines)
@@ -179,7 +178,7 @@ def build_panel(metric: MetricSpec, queries: Queries, *matchers: str, total: boo
     if is_count:
         lines = {legend or metric.name: queries.count(metric, by, "$__interval", WINDOW)}
     elif is_rate:
-        lines = {legend or metric.name: f"{queries.increase(metric, by, WINDOW)} / {WINDOW_S}"}
+        lines = {legend or metric.name: queries.rate(metric, by, WINDOW)}
     elif instrument == "updowncounter":
         lines = {legend or metric.name: sum_by(by, queries.series(metric))}
     elif is_headcount:

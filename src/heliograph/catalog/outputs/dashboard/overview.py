@@ -21,7 +21,6 @@ from heliograph.catalog.outputs.dashboard.panels import (
     GRID_COLUMNS,
     MIN_INTERVAL,
     WINDOW,
-    WINDOW_S,
     Json,
     build_chart,
     build_override,
@@ -178,7 +177,7 @@ def _build_operation_charts(queries: Queries) -> Iterator[Json]:
     latencies = {}
     for metric in queries.operations:
         name = short_name(metric)
-        rates[name] = f"{queries.increase(metric, (), WINDOW)} / {WINDOW_S}"
+        rates[name] = queries.rate(metric, (), WINDOW)
         if ratio := queries.error_ratio(metric, (), WINDOW):
             error_ratios[name] = ratio
         p95 = queries.quantile(metric, 0.95, (), WINDOW)

@@ -16,10 +16,11 @@ from heliograph.catalog.model import WALL_TIME, Document, MetricSpec
 from heliograph.catalog.outputs import prometheus
 from heliograph.catalog.outputs.alert_conditions import ALIVE_LOOKBACK, SERVICE_LABELS
 from heliograph.catalog.outputs.dashboard.names import build_pattern, match_metrics
+from heliograph.catalog.outputs.dashboard.panels import WINDOW, WINDOW_S
 from heliograph.catalog.outputs.prometheus import increase_from_zero, selector, sum_by
 from heliograph.catalog.outputs.schedules import Job, find_jobs, restore_service_labels
 from heliograph.catalog.prometheus_names import label_name
-from heliograph.catalog.units import conversion
+from heliograph.catalog.units import conversion, seconds
 
 SERVICE_FILTERS: Final = ("job", "service_name")
 """VictoriaMetrics has `service_name` instead of `job` for the metrics that it receives by OTLP."""
@@ -169,10 +170,12 @@ class Queries:
         earlier = last_values(f"[{prometheus.NEW_COUNTER_LOOKBACK}] offset {RECENT}")
         return f"group by ({', '.join(by)}) ({now} > 0 unless {now} == {earlier})"
 
-    def increase(self, metric: MetricSpec, by: Sequence[str], window: str, *matchers: str) -> str:
-        """Return the extrapolated increase of a counter, or of a histogram's count."""
+    def rate(self, metric: MetricSpec, by: Sequence[str], window: str, *matchers: str) -> str:
+        """Return the increase per second of a counter, or of a histogram's count."""
         suffix = "_count" if otel_instrument(metric) == "histogram" else ""
-        return sum_by(by, increase_from_zero(self.series(metric, *matchers, suffix=suffix), window))
+        series = self.series(metric, *matchers, suffix=suffix)
+        window_s = WINDOW_S if window == WINDOW else f"{seconds(window):g}"
+        return sum_by(by, prometheus.rate_from_zero(series, window, window_s))
 
     def count(self, metric: MetricSpec, by: Sequence[str], window: str, lookback: str) -> str:
         """Return the increase of a counter without extrapolation, so that one event counts as 1.
@@ -200,9 +203,10 @@ class Queries:
         source = next((other for other in (metric, *counters) if other.error_type), None)
         if source is None:
             return None
-        total = self.increase(metric, by, window)
-        failed = self.increase(source, by, window, f'{ERROR_LABEL}!=""')
-        return f"({failed} or 0 * {total}) / ({total} > 0)"
+        total = self.rate(metric, by, window)
+        failed = self.rate(source, by, window, f'{ERROR_LABEL}!=""')
+        # After a gap, the failures may cover a longer time than the total, as in a new counter.
+        return f"clamp_max(({failed} or 0 * {total}) / ({total} > 0), 1)"
 
     def quantile(self, metric: MetricSpec, share: float, by: Sequence[str], window: str) -> str:
         """Return a quantile of a histogram, or the mean of a summary."""

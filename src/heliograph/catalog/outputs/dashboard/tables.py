@@ -31,7 +31,6 @@ from heliograph.catalog.outputs.dashboard.queries import (
 )
 from heliograph.catalog.outputs.schedules import Job
 from heliograph.catalog.prometheus_names import label_name
-from heliograph.catalog.units import seconds
 
 _MAX_COLUMNS: Final = 7  # apart from the state and the service
 _SERVICE_COLUMN: Final = MappingProxyType({"custom.wrapText": True, "custom.width": 150})
@@ -226,8 +225,7 @@ def _find_columns(queries: Queries) -> Iterator[_Column]:
             yield _Column(title, f"{count} or {zero}", unit_id(metric))
         else:
             if queries.is_operation(metric) or metric.name.endswith(".duration"):
-                rate = f"{queries.increase(metric, by, RECENT)} / {seconds(RECENT):g}"
-                yield _Column(f"{title} rate", rate, "ops")
+                yield _Column(f"{title} rate", queries.rate(metric, by, RECENT), "ops")
                 if ratio := queries.error_ratio(metric, by, RECENT):
                     yield _Column(f"{title} errors", ratio, "percentunit")
             statistic = "mean" if metric.instrument == "summary" else "p95"
