@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the script runs on Debian"),
 ]
 
-DEFAULT_STAGES = ["test", "docs", "slow", "unit", "engines", "counts"]
+DEFAULT_STAGES = ["test", "docs", "slow", "unit", "prometheus-3", "engines", "counts"]
 RELEASE_STAGES = ["recipes", "newest-python", "types-newest", "types-all", "suites"]
 RELEASE_STAGES += ["oldest", "newest"]
 RELEASE_STAGES += ["forky", "forky-processes", "wheel-cache", "without-gil", "windows-tests"]
@@ -33,13 +33,14 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
     commands = ["apt-get", "dpkg-query", "make", "victoria-metrics", "vmalert"]
-    commands += ["engines", "recipes"]
+    commands += ["engines", "prometheus", "promtool", "recipes"]
     commands += ["counts", "test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
     for name, script in (dict.fromkeys(commands, "") | {"sudo": 'exec "$@"'} | scripts).items():
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")
         (directory / name).chmod(0o755)
     env = {
         "PATH": f"{directory}:/usr/bin:/bin",
+        "PROMETHEUS_3_DIRECTORY": str(directory),
         "TMPDIR": str(root),
         "HELIOGRAPH_WEAVER_SCHEMA": schema,
     }
@@ -93,6 +94,16 @@ def test_default_run_only_omits_paths_that_exist(tmp_path):
     omitted = re.findall(r"--ignore=(\S+)", result.stdout)
     assert "tests/incidents" in omitted
     assert [path for path in omitted if not (REPOSITORY / path).exists()] == []
+
+
+def test_rule_tests_are_repeated_with_prometheus_3_first_on_path(tmp_path):
+    result = run_ci(tmp_path, {"make": 'echo "$PATH $*"'})
+
+    [line] = re.findall(r"==== prometheus-3\n(.*)", result.stdout)
+    paths = re.findall(r"tests/\S+", line)
+    assert line.startswith(f"{tmp_path}/.ci:{tmp_path}/.ci:")
+    assert "tests/alerting" in paths
+    assert [path for path in paths if not (REPOSITORY / path).exists()] == []
 
 
 def test_failure_of_make_test_is_repeated_in_the_summary(tmp_path):
