@@ -648,3 +648,58 @@ emit(body=f"crashed: {saved}", exception=saved)
     assert structured.body == {"event": "failed", "errors": ["'***'"]}
     assert (crash.body, crash.attributes["exception.message"]) == ("crashed: '***'", "'***'")
     assert PATIENT not in str(collector.batches)
+
+
+@pytest.mark.security
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("patient", "message"),
+    [
+        pytest.param("PATIENT + ' is well' * 750", "bad report: ", id="truncated"),
+        pytest.param("'ada@'", "400 for https://127.0.0.1/?key=abc: rejected ", id="redacted"),
+    ],
+)
+def test_log_field_is_masked_although_it_was_changed_first(collector, patient, message):
+    script = f"""
+patient = {patient}
+try:
+    with heliograph.span("clinic.lookup", dict(patient=patient)):
+        raise ValueError({message!r} + patient)
+except ValueError as error:
+    log.error("failed", extra=dict(text=str(error), error=error))
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    [record] = logged(collector)
+    assert record.attributes["text"] == "***"
+    assert record.attributes["error"].startswith('{"message": "***')
+    assert "ada@" not in str(collector.batches)
+
+
+@pytest.mark.thorough
+def test_server_inside_an_except_block_keeps_its_error_messages(collector):
+    script = """
+tracer = trace.get_tracer("library")
+try:
+    raise RuntimeError("no running event loop")
+except RuntimeError:
+    for number in range(300):
+        with heliograph.bind(patient=f"{number}.{PATIENT}"), tracer.start_span("request") as span:
+            span.set_attribute("route", "/visits")
+    with contextlib.suppress(TimeoutError), tracer.start_as_current_span("query"):
+        raise TimeoutError("the database is slow")
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    assert collector.span("query").status_message == "TimeoutError: the database is slow"
+
+
+@pytest.mark.security
+def test_exception_with_many_long_values_is_masked_whole(app, collector):
+    error = ValueError("unrelated")
+    for number in range(20):
+        fail(app.telemetry, error, f"{number} {REPORT}")
+    app.flush()
+
+    messages = [span.status_message for span in collector.spans]
+    assert messages == ["ValueError: unrelated"] * 16 + ["ValueError: ***"] * 4

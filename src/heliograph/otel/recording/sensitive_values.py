@@ -23,13 +23,15 @@ from heliograph._core.context import bound
 from heliograph._core.policy import record
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog.bound_redaction import shared_redactor
-from heliograph.catalog.redaction import REDACTED
+from heliograph.catalog.redaction import REDACTED, redact_text
 from heliograph.plain import Limits, plain
 
 _MAX_EXCEPTIONS: Final = 10_000
 _MAX_CHARACTERS: Final = 4096  # of one exception's values; longer ones are checked, but not kept
 _MAX_CHECKED_MESSAGE: Final = 32_768  # each line of a value takes a pass over the message
 _PREFIX_LENGTH: Final = 16  # libraries often quote only the start of a long value
+_START_LENGTH: Final = 128  # this much of a text identifies a truncated copy
+_MAX_CHECKS: Final = 16  # of one exception; beyond that, all lines are masked
 _MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, only frames remain
 _LIMITS: Final = Limits(depth=32, items=1024, text=sys.maxsize)
 _OMITTED_ITEMS: Final = lazy_pattern(r"(?:… )?\d+ more")  # how `plain` ends a truncated container
@@ -78,11 +80,13 @@ def sensitive_texts(exception: object = None) -> Sequence[str]:
     if (exception is None and sys.exception() is None) or not (_remembered or bound()):
         return ()
     chain = _chain_of(*exception if type(exception) is tuple else [exception], sys.exception())
-    _remember(chain, [])
+    # The handled exception may outlive many bindings, as when a server runs in an `except` block.
+    store = OrderedDict[int, _Entry]() if exception is None else _remembered
+    _remember(chain, [], store)
     values: set[str] = set()
     checks: set[frozenset[int]] = set()
-    for link in chain:
-        if entry := _remembered.get(id(identity_of(link))):
+    for identity in map(identity_of, chain):
+        for entry in filter(None, (_remembered.get(id(identity)), store.get(id(identity)))):
             values |= entry.lines
             checks.update([*entry.checks.values()])
     forms = {form for value in values for form in escaped_forms(value)}
@@ -91,7 +95,8 @@ def sensitive_texts(exception: object = None) -> Sequence[str]:
         for line in _message_lines(chain):
             is_clean = all(hash(line) in clean_lines for clean_lines in checks)
             if not is_clean or any(form in line for form in short):
-                texts.update(escaped_forms(line))
+                # A field of a log record is redacted before it is masked.
+                texts.update(escaped_forms(line), escaped_forms(redact_text(line)))
     return sorted(texts, key=len, reverse=True)  # one may contain another
 
 
@@ -119,15 +124,26 @@ def _find_exceptions(values: Iterable[Any], depth: int) -> Iterator[BaseExceptio
 
 def mask_texts(text: str, sensitive: Sequence[str]) -> str:
     """Mask the result of `sensitive_texts` in a string, except in the locations of stack frames."""
-    parts = _FRAME.split(text) if sensitive else [text]
-    if len(sensitive) > _MAX_TEXTS and any(map(text.__contains__, sensitive)):
+    if not sensitive:
+        return text
+    parts = _FRAME.split(text)
+    # A length limit may have truncated a copy, so a long text is also recognized by its start.
+    starts = [start for quoted in sensitive if (start := quoted[:_START_LENGTH]) in text]
+    if len(sensitive) > _MAX_TEXTS and starts:
         return "\n".join([*parts[1::2], REDACTED])
     for quoted in filter(text.__contains__, sensitive):
         parts[::2] = [replace_text(part, quoted, REDACTED) for part in parts[::2]]
+    for start in starts:
+        if len(start) == _START_LENGTH:
+            parts[::2] = [re.sub(f"{re.escape(start)}.*", REDACTED, part) for part in parts[::2]]
     return "".join(parts)
 
 
-def _remember(chain: Sequence[BaseException], values: list[object]) -> None:
+def _remember(
+    chain: Sequence[BaseException],
+    values: list[object],
+    store: OrderedDict[int, _Entry] = _remembered,
+) -> None:
     """Add these values and the sensitive bound fields to each exception of a chain.
 
     Each one needs them, because `except*` moves a group's members to a new group.
@@ -136,16 +152,18 @@ def _remember(chain: Sequence[BaseException], values: list[object]) -> None:
         return
     for value in *values, *_sensitive_bound_values():
         if texts := frozenset(map(str.strip, _texts_of(value))) - {""}:
-            _remember_texts(chain, texts)
+            _remember_texts(chain, texts, store)
 
 
-def _remember_texts(chain: Sequence[BaseException], texts: frozenset[str]) -> None:
+def _remember_texts(
+    chain: Sequence[BaseException], texts: frozenset[str], store: OrderedDict[int, _Entry]
+) -> None:
     """Keep the lines of one value or, if they are too long, check the messages for them."""
     entries = []
     for identity in map(identity_of, chain):
-        entries.append(_remembered.setdefault(id(identity), _Entry(identity, set(), {})))
-        if len(_remembered) > _MAX_EXCEPTIONS:
-            _remembered.popitem(last=False)
+        entries.append(store.setdefault(id(identity), _Entry(identity, set(), {})))
+        if len(store) > _MAX_EXCEPTIONS:
+            store.popitem(last=False)
     if all(hash(texts) in entry.checks for entry in entries):
         return
     lines = {line for text in texts for line in _revealing_lines(text)}
@@ -155,7 +173,10 @@ def _remember_texts(chain: Sequence[BaseException], texts: frozenset[str]) -> No
     else:
         clean_lines = _hash_clean_lines(chain, texts, lines)
         for entry in entries:
-            entry.checks[hash(texts)] = clean_lines
+            if len(entry.checks) < _MAX_CHECKS:
+                entry.checks[hash(texts)] = clean_lines
+            else:
+                entry.checks[0] = frozenset()  # no line is known to be clean
 
 
 def _hash_clean_lines(
