@@ -523,6 +523,12 @@ async def test_ignore_rule_accepts_a_field_as_its_name() -> None:
             await device.read("setpoint")
 
 
+@pytest.mark.parametrize("device_class", [Device, AsyncDevice])
+def test_unknown_keyword_suggests_the_nearest_one(device_class: Any) -> None:
+    with pytest.raises(TypeError, match="did you mean 'retry'"):
+        device_class(Thermostat, Tcp("127.0.0.1"), retries=2)
+
+
 def test_ignore_rule_for_an_unknown_name_logs_a_warning(caplog: pytest.LogCaptureFixture) -> None:
     AsyncDevice(Thermostat, Tcp("127.0.0.1"), ignore={"set_point": Ignore(above=90)})
 
