@@ -112,6 +112,21 @@ def test_rate_charts_stay_at_or_below_the_steady_rate(store):
         assert [rates[15], rates[45], max(rates.values())] == pytest.approx([1, 1, 1])
 
 
+def test_rate_chart_stops_counting_a_process_that_has_exited(store):
+    labels = {"__name__": "shop_pay_duration_seconds_count", "job": "restart"}
+    first = {minute - 0.5: 60 * minute for minute in range(1, 21)}
+    first[19.6] = first[19.5] + 30  # the last export, at shutdown
+    second = {minute - 0.5: 60 * (minute - 20) - 30 for minute in range(21, 60)}
+    store.write(
+        [(labels | {"instance": "first"}, first), (labels | {"instance": "second"}, second)]
+    )
+
+    rates = overview_chart(store, "Rate", "pay", "restart")
+
+    assert rates[30] == pytest.approx(1)
+    assert max(rates.values()) < 1.2
+
+
 def test_error_ratio_is_the_same_after_a_gap(store):
     name = "shop_pay_duration_seconds_count"
     write_counter(store, name, lambda m: 36 * m, job="ratio")
