@@ -676,6 +676,51 @@ except ValueError as error:
     assert "ada@" not in str(collector.batches)
 
 
+@pytest.mark.security
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "values",
+    [
+        pytest.param("PATIENT, 'benign ' * 900", id="long value after another one"),
+        pytest.param("PATIENT, 'https://127.0.0.1/benign?key=abc'", id="value with a secret"),
+    ],
+)
+def test_second_value_in_a_changed_log_field_is_masked(collector, values):
+    script = f"""
+name, report = {values}
+try:
+    with heliograph.bind(patient=name), heliograph.span("clinic.lookup", dict(patient=report)):
+        raise ValueError(f"bad report for {{name}}: {{report}}")
+except ValueError as error:
+    log.error("failed", extra=dict(text=str(error), error=error))
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    [record] = logged(collector)
+    assert "***" in record.attributes["text"]
+    assert "benign" not in str(collector.batches)
+
+
+@pytest.mark.security
+@pytest.mark.thorough
+def test_bound_value_stays_masked_once_a_record_has_seen_its_exception(collector):
+    script = """
+try:
+    with heliograph.bind(patient=PATIENT):
+        try:
+            raise KeyError(PATIENT)
+        except KeyError:
+            log.warning("giving up")
+            raise
+except KeyError:
+    log.exception("failed")
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    assert logged(collector)[1].attributes["exception.message"] == "'***'"
+    assert PATIENT not in str(collector.batches)
+
+
 @pytest.mark.thorough
 def test_server_inside_an_except_block_keeps_its_error_messages(collector):
     script = """

@@ -89,13 +89,13 @@ def sensitive_texts(exception: object = None) -> Sequence[str]:
         for entry in filter(None, (_remembered.get(id(identity)), store.get(id(identity)))):
             values |= entry.lines
             checks.update([*entry.checks.values()])
+    values |= set(map(redact_text, values))  # a log record's field is redacted before it is masked
     forms = {form for value in values for form in escaped_forms(value)}
     texts = {form for form in forms if len(form) >= _MIN_VALUE_LENGTH}
     if (short := forms - texts) or checks:
         for line in _message_lines(chain):
             is_clean = all(hash(line) in clean_lines for clean_lines in checks)
             if not is_clean or any(form in line for form in short):
-                # A field of a log record is redacted before it is masked.
                 texts.update(escaped_forms(line), escaped_forms(redact_text(line)))
     return sorted(texts, key=len, reverse=True)  # one may contain another
 
@@ -108,7 +108,7 @@ def sensitive_texts_in(logged: logging.LogRecord, raised: object = None) -> Sequ
     if not _remembered and not _sensitive_bound_values():  # most records need no search
         return ()
     exceptions = _find_exceptions([raised, *vars(logged).values()], _MAX_LOGGED_DEPTH)
-    return sensitive_texts(tuple(exceptions) or None)
+    return sensitive_texts(tuple(exceptions) or sys.exception())
 
 
 def _find_exceptions(values: Iterable[Any], depth: int) -> Iterator[BaseException]:
@@ -128,14 +128,14 @@ def mask_texts(text: str, sensitive: Sequence[str]) -> str:
         return text
     parts = _FRAME.split(text)
     # A length limit may have truncated a copy, so a long text is also recognized by its start.
-    starts = [start for quoted in sensitive if (start := quoted[:_START_LENGTH]) in text]
-    if len(sensitive) > _MAX_TEXTS and starts:
+    found = [quoted for quoted in sensitive if quoted[:_START_LENGTH] in text]
+    if len(sensitive) > _MAX_TEXTS and found:
         return "\n".join([*parts[1::2], REDACTED])
-    for quoted in filter(text.__contains__, sensitive):
+    for quoted in found:
         parts[::2] = [replace_text(part, quoted, REDACTED) for part in parts[::2]]
-    for start in starts:
-        if len(start) == _START_LENGTH:
-            parts[::2] = [re.sub(f"{re.escape(start)}.*", REDACTED, part) for part in parts[::2]]
+        if len(quoted) > _START_LENGTH:
+            truncated = f"{re.escape(quoted[:_START_LENGTH])}.*"
+            parts[::2] = [re.sub(truncated, REDACTED, part) for part in parts[::2]]
     return "".join(parts)
 
 
