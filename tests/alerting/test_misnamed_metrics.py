@@ -2,6 +2,7 @@
 """A built-in alert reports metrics that are stored under names which the rules don't query."""
 
 import json
+import re
 import time
 from urllib.parse import urlencode
 
@@ -26,21 +27,19 @@ def uptime(name, job):
     return {"series": f'{{__name__="{name}", cluster="edge", job="{job}"}}', "values": "7200+60x30"}
 
 
-@pytest.mark.parametrize(
-    "name",
-    ["heliograph_service_uptime", "heliograph.service.uptime", "heliograph.service.uptime_seconds"],
-)
-def test_misnamed_service_is_reported_alongside_a_correct_one(promtool, alertmanager, name):
-    if "." in name and "version 2." in run_process(promtool, "--version").stdout:
-        pytest.skip("Prometheus 2 can't store a name with dots")
-    series = [uptime(name, "shop"), uptime(UPTIME, "depot")]
+def test_misnamed_services_are_reported_alongside_a_correct_one(promtool, alertmanager):
+    names = {"shop": "heliograph_service_uptime"}
+    if "version 2." not in run_process(promtool, "--version").stdout:  # which can't store dots
+        names["till"] = "heliograph.service.uptime"
+        names["depot"] = "heliograph.service.uptime_seconds"
+    series = [uptime(name, job) for job, name in names.items()] + [uptime(UPTIME, "correct")]
 
     alerts = firing_alerts(promtool, [RULE_FILE], series, range(20), 60)
     [notification] = notify(alertmanager, alerts)
 
     alert = alerts[0]
     assert (alert.minute, alert.labels["alertname"]) == (10, "HeliographMetricsMisnamed")
-    assert notification.title.endswith("service=shop")
+    assert set(re.findall(r"service=(\w+)", notification.title)) == names.keys()
     assert "translation_strategy: UnderscoreEscapingWithSuffixes" in alert.annotations["runbook"]
 
 
