@@ -54,8 +54,7 @@ def recipe(page, heading):
 )
 def test_loguru_recipe_exports_each_record_once(collector, tmp_path, setup, user):
     script = tmp_path / "shop.py"
-    sink = recipe("integrations/loguru.md", "# Loguru")
-    script.write_text(CONFIGURE + setup + sink + LOG, "utf-8")
+    script.write_text(CONFIGURE + setup + recipe("core/context.md", "### Loguru") + LOG, "utf-8")
 
     completed = run_script(script, export_to=collector)
 
