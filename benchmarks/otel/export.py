@@ -12,7 +12,6 @@ from functools import partial
 from itertools import repeat
 from typing import TYPE_CHECKING, Any
 
-from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk._logs import LoggerProvider
@@ -50,6 +49,9 @@ class SdkExport:
     def __init__(self, endpoint: str) -> None:
         spans = OTLPSpanExporter(f"{endpoint}/v1/traces")
         reader = PeriodicExportingMetricReader(OTLPMetricExporter(f"{endpoint}/v1/metrics"))
+        # Importing this warns from SDK 1.46 on, where the tests load this package too.
+        from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
+
         logs = OTLPLogExporter(f"{endpoint}/v1/logs")
         tracers = TracerProvider(shutdown_on_exit=False)
         tracers.add_span_processor(BatchSpanProcessor(spans))
