@@ -14,8 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
-from opentelemetry.sdk._logs import LoggerProvider
-from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
 from opentelemetry.sdk.trace import TracerProvider
@@ -47,11 +45,13 @@ class SdkExport:
     """The SDK's tracer, meter and logger, with its OTLP exporters."""
 
     def __init__(self, endpoint: str) -> None:
+        # Importing these warns from SDK 1.46 on, where the tests load this package too.
+        from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
+        from opentelemetry.sdk._logs import LoggerProvider
+        from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
+
         spans = OTLPSpanExporter(f"{endpoint}/v1/traces")
         reader = PeriodicExportingMetricReader(OTLPMetricExporter(f"{endpoint}/v1/metrics"))
-        # Importing this warns from SDK 1.46 on, where the tests load this package too.
-        from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
-
         logs = OTLPLogExporter(f"{endpoint}/v1/logs")
         tracers = TracerProvider(shutdown_on_exit=False)
         tracers.add_span_processor(BatchSpanProcessor(spans))
