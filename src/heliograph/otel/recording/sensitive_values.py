@@ -30,7 +30,7 @@ _MAX_EXCEPTIONS: Final = 10_000
 _MAX_CHARACTERS: Final = 4096  # of one exception's values; longer ones are checked, but not kept
 _MAX_CHECKED_MESSAGE: Final = 32_768  # each line of a value takes a pass over the message
 _PREFIX_LENGTH: Final = 16  # libraries often quote only the start of a long value
-_START_LENGTH: Final = 128  # this much of a text identifies a truncated copy
+_START_LENGTH: Final = 128  # characters of a string that identify a truncated copy
 _MAX_CHECKS: Final = 16  # of one exception; beyond that, all lines are masked
 _MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, only frames remain
 _LIMITS: Final = Limits(depth=32, items=1024, text=sys.maxsize)
@@ -127,11 +127,11 @@ def mask_texts(text: str, sensitive: Sequence[str]) -> str:
     if not sensitive:
         return text
     parts = _FRAME.split(text)
-    # A length limit may have truncated a copy, so a long text is also recognized by its start.
-    found = [quoted for quoted in sensitive if quoted[:_START_LENGTH] in text]
-    if len(sensitive) > _MAX_TEXTS and found:
+    # A length limit may have truncated a copy, so a long string is also recognized by its start.
+    matches = [quoted for quoted in sensitive if quoted[:_START_LENGTH] in text]
+    if len(sensitive) > _MAX_TEXTS and matches:
         return "\n".join([*parts[1::2], REDACTED])
-    for quoted in found:
+    for quoted in matches:
         parts[::2] = [replace_text(part, quoted, REDACTED) for part in parts[::2]]
         if len(quoted) > _START_LENGTH:
             truncated = f"{re.escape(quoted[:_START_LENGTH])}.*"
