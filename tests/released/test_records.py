@@ -82,6 +82,14 @@ REQUIRED_DATA = {
         "samples/standalone-module.tar.gz",
         "examples/shop/events.py",
     ],
+    "d8842161": [
+        "samples/disk-buffer.tar.gz",
+        "samples/gateway-buffer.tar.gz",
+        "samples/gateway-state.tar.gz",
+        "samples/multiprocess-metrics.tar.gz",
+        "samples/page-database.tar.gz",
+        "samples/standalone-module.tar.gz",
+    ],
 }
 
 
