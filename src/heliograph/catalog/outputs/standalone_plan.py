@@ -23,7 +23,7 @@ from heliograph.catalog.model import (
     MetricSpec,
     SpanSpec,
 )
-from heliograph.catalog.outcome import error_fields, status_fields
+from heliograph.catalog.outcome import outcome_fields, status_fields
 from heliograph.catalog.outputs.standalone_runtime import (
     Attribute,
     Condition,
@@ -84,8 +84,14 @@ def _plan_event(event: EventSpec, document: Document) -> EventPlan:
         metadata=_list_exported(fields.values()),
         severity=event.severity.upper() if event.log else None,
         failures=[
-            FailureField(key, fields[key].type == "result", sensitive or event.class_only)
-            for key, sensitive in error_fields(event)
+            FailureField(
+                key,
+                is_result=key not in fields or fields[key].type == "result" or sensitive == "data",
+                redacted=bool(sensitive) or event.class_only,
+                exports_reason=not sensitive,
+                is_data=sensitive == "data",
+            )
+            for key, sensitive in outcome_fields(event)
         ],
         statuses=[StatusField(key, minimum) for key, minimum in statuses],
         stacktrace_key=next(iter(stacktrace_keys), None),
