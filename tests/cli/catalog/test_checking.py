@@ -69,6 +69,17 @@ class TestCheck:
         assert "shop-1.1.yaml: catalog 'shop' is already declared in shop.yaml" in result.stdout
         assert run_cli("catalog", "check", "shop.yaml", "./shop.yaml").exit_code == 0
 
+    def test_hint_about_a_secret_name_passes_a_strict_check(
+        self, run_cli: RunCli, edit: Edit
+    ) -> None:
+        edit("keyed.yaml", ("type: string", "type: string, key: api_key"))
+
+        result = run_cli("catalog", "check", "keyed.yaml", "--strict")
+
+        assert result.exit_code == 0
+        assert "[field-secret]" in result.stdout
+        assert result.stderr == "1 catalog: 1 info\n"
+
     def test_findings_name_their_rule(self, run_cli: RunCli, edit: Edit) -> None:
         edit("odd.yaml", ("shop.order.id", "server.rack"), (", examples: [A1]", ""))
 

@@ -31,6 +31,7 @@ from heliograph.catalog.checks.metric_lint import find_metric_collisions, lint_m
 from heliograph.catalog.exported import attribute_type
 from heliograph.catalog.find import builtin_folder, load_documents
 from heliograph.catalog.model import STANDARD_MEASUREMENTS, Document, EventSpec, FieldSpec, Use
+from heliograph.catalog.redaction import is_secret
 from heliograph.catalog.shared_attributes import attribute_conflicts
 from heliograph.catalog.span_names import name_template_errors
 from heliograph.catalog.units import suggest_ucum_code
@@ -116,6 +117,7 @@ RULES: Final = _collect_rules(
     Rule("field-deprecated", "warning", "An event has a deprecated field but not its replacement"),
     Rule("field-example", "info", "A string field has neither examples nor values"),
     Rule("field-hidden", "warning", "A field shadows an imported field of the same name"),
+    Rule("field-secret", "info", "A field's name suggests a secret, but it is not sensitive"),
     Rule("field-unused", "warning", "A field is declared and never used"),
     Rule("measurement-unit", "info", "A numeric measurement has no unit"),
     Rule("metric-counter", "warning", "A counter has a measurement, which it ignores"),
@@ -435,12 +437,25 @@ def _lint_fields(document: Document, others: Iterable[Document]) -> Iterator[Raw
         if field.type in {"string", "string[]"} and not field.examples and not field.values:
             message = f"field {name!r} has neither examples nor values; add an example"
             yield "field-example", name, message, field.where
+        if not field.sensitive and _may_hold_secret(field):
+            message = (
+                f"field {name!r} is not redacted, although its name suggests a secret; add "
+                f"'sensitivity: sensitive', or ignore field-secret:{name} if it is harmless"
+            )
+            yield "field-secret", name, message, field.where
         if field.unit is not None and (code := suggest_ucum_code(field.unit)) is not None:
             message = f'field {name!r}: {field.unit!r} is not a valid UCUM code; use unit: "{code}"'
             yield "unit-code", name, message, field.where
         if name in measured and field.unit is None and field.type in {"int", "float", "number"}:
             message = f"measurement {name!r} has no unit; counts use '{{thing}}', ratios use '1'"
             yield "measurement-unit", name, message, field.where
+
+
+def _may_hold_secret(field: FieldSpec) -> bool:
+    """Return whether a field has a secret's name, and isn't a flag, a quantity or an enum."""
+    if field.type.removesuffix("[]") in {"bool", "float"} or field.unit or field.values:
+        return False
+    return is_secret(field.name) or is_secret(field.key)
 
 
 def _lint_deprecated_fields(document: Document) -> Iterator[RawFinding]:
