@@ -477,6 +477,98 @@ class TestLenient:
         assert result.ret == pytest.ExitCode.TESTS_FAILED
 
 
+class TestAssertedNames:
+    MISSPELLED_TEST = """\
+        def test_not_placed(telemetry_events):
+            telemetry_events.assert_no_event("shop.order.palced")
+    """
+
+    def test_undeclared_name_is_listed_without_failing_the_run(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(test_a=self.MISSPELLED_TEST)
+        result = shop.runpytest("--telemetry-strict", "-Werror")
+
+        assert result.ret == pytest.ExitCode.OK
+        result.assert_outcomes(passed=1, warnings=0)
+        _, finding, problem = section(result, "telemetry assertions")
+        assert finding == "shop.order.palced, asserted at test_a.py:2"
+        assert "did you mean 'shop.order.placed'" in problem
+
+    @pytest.mark.medium
+    def test_names_are_only_checked_in_strict_mode(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(self.MISSPELLED_TEST)
+        result = shop.runpytest("--telemetry-coverage")
+
+        result.assert_outcomes(passed=1)
+        assert section(result, "telemetry assertions") == []
+
+    @pytest.mark.medium
+    def test_every_way_to_look_for_an_event_is_checked(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(
+            """
+            import heliograph, pytest
+            from heliograph.testing import capture
+
+            def test_names():
+                with capture("shop.a") as events:
+                    assert "shop.b" not in events
+                    assert events.named("shop.c.*") == events.spans("shop.d") == []
+                    events.assert_none("shop.order.lost", heliograph.Event("shop.e"))
+                    pytest.raises(AssertionError, events.assert_event, "shop.f")
+                    pytest.raises(AssertionError, events.one, "shop.g")
+                    pytest.raises(AssertionError, events.assert_sequence, "shop.h")
+                    pytest.raises(AssertionError, events.wait_for, "shop.i", timeout=0)
+            """
+        )
+        result = shop.runpytest("--telemetry-strict")
+
+        result.assert_outcomes(passed=1)
+        names = [line.partition(",")[0] for line in section(result, "telemetry assertions")[1::2]]
+        assert names == [f"shop.{name}" for name in ("a", "b", "c.*", *"defghi")]
+
+    @pytest.mark.medium
+    def test_declared_foreign_and_exempt_names_are_not_listed(self, shop: pytest.Pytester) -> None:
+        shop.makefile(".yaml", shop=SHOP + "spans:\n  shop.pay: {brief: Paying}")
+        shop.makepyfile(
+            """
+            import pytest
+
+            def test_declared(telemetry_events):
+                telemetry_events.assert_none("shop.order.*", "shop.pay", "shop.pay.exception")
+                assert telemetry_events.spans("shop.*") == []
+
+            def test_foreign(telemetry_events):
+                telemetry_events.assert_none("shopping.done", "*.done")
+
+            @pytest.mark.telemetry_lenient("shop.future.*")
+            def test_exempt(telemetry_events):
+                telemetry_events.assert_none("shop.future.sketch")
+            """
+        )
+        result = shop.runpytest("--telemetry-strict")
+
+        result.assert_outcomes(passed=3)
+        assert section(result, "telemetry assertions") == []
+
+    @pytest.mark.slow
+    def test_names_of_all_workers_are_merged(self, shop: pytest.Pytester) -> None:
+        shop.makepyfile(
+            test_a="""
+            import enum, pytest
+            Name = enum.StrEnum("Name", {"PAID": "shop.payed"})
+
+            @pytest.mark.parametrize("name", [Name.PAID, "shop.order.palced"])
+            def test_nothing(name, telemetry_events): telemetry_events.assert_no_event(name)
+            """
+        )
+        result = shop.runpytest("--telemetry-strict", "-n2")
+
+        assert result.ret == pytest.ExitCode.OK
+        assert sorted(section(result, "telemetry assertions")[1::2]) == [
+            "shop.order.palced, asserted at test_a.py:5",
+            "shop.payed, asserted at test_a.py:5",
+        ]
+
+
 class TestCoverage:
     @pytest.mark.thorough
     @pytest.mark.parametrize("option", ["--telemetry-coverage", "--telemetry-strict"])

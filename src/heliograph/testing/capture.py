@@ -32,7 +32,7 @@ from heliograph._argument_checks import (
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._util.async_waiting import running, signal
 from heliograph.stream import Snapshot
-from heliograph.testing.event_matching import LISTED_NAMES, Expectation, listing, matcher
+from heliograph.testing.event_matching import LISTED_NAMES, Expectation, assertion_matcher, listing
 
 __all__ = ["Captured", "CapturedSpan", "capture"]
 
@@ -87,7 +87,7 @@ class Captured(Sequence[Snapshot]):
     __slots__ = ("_patterns", "_snapshots", "_waiters")
 
     def __init__(self, patterns: tuple[NameOrHandle, ...] = ()) -> None:
-        self._patterns = [matcher(pattern) for pattern in patterns]
+        self._patterns = [assertion_matcher(pattern) for pattern in patterns]
         self._snapshots: list[Snapshot] = []
         self._waiters: list[Callable[[], None]] = []
 
@@ -135,7 +135,7 @@ class Captured(Sequence[Snapshot]):
         Raises:
             EventNameError: The pattern is malformed.
         """
-        matches = matcher(pattern)
+        matches = assertion_matcher(pattern)
         return [snapshot for snapshot in self._copy() if matches(snapshot.event, snapshot.metadata)]
 
     def one(self, pattern: NameOrHandle) -> Snapshot:
@@ -166,7 +166,7 @@ class Captured(Sequence[Snapshot]):
         Raises:
             EventNameError: The pattern is malformed.
         """
-        matches = matcher(resolve_span(name))
+        matches = assertion_matcher(resolve_span(name))
         spans: list[CapturedSpan] = []
         for snapshot in self._copy():
             prefix, _, kind = snapshot.event.rpartition(".")
@@ -239,7 +239,7 @@ class Captured(Sequence[Snapshot]):
         snapshots = self._copy()
         indexes: list[int] = []
         for pattern in map(resolve_event, patterns):
-            matches = matcher(pattern)
+            matches = assertion_matcher(pattern)
             if pattern not in self.names and any(span.name == pattern for span in self.spans()):
                 raise TypeError(
                     f"{pattern!r} is a span; pass one of its events, such as {pattern + '.stop'!r}"
@@ -271,7 +271,7 @@ class Captured(Sequence[Snapshot]):
             EventNameError: A pattern is malformed.
         """
         __tracebackhide__ = True
-        matchers = [matcher(pattern) for pattern in patterns or ("**",)]
+        matchers = [assertion_matcher(pattern) for pattern in patterns or ("**",)]
         snapshots = self._copy()
         unexpected = [
             snapshot

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import reprlib
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from numbers import Number
 from typing import Any, Final, Protocol
@@ -30,6 +30,9 @@ _short = reprlib.Repr()
 _short.maxstring = _short.maxother = _short.maxlong = 120
 _short.maxdict = _short.maxlist = _short.maxtuple = _short.maxset = 12
 
+assertion_listeners: list[Callable[[str], None]] = []
+"""Callbacks for each name or pattern that a test looks for. Strict mode registers one."""
+
 
 class Matcher(Protocol):
     """A predicate for events. Without `metadata`, any event may be one of a span's."""
@@ -48,6 +51,14 @@ def matcher(pattern: NameOrHandle) -> Matcher:
     if not isinstance(pattern, str):
         raise TypeError(f"pattern {pattern!r} is not a string; use a value like 'shop.order.*'")
     return _compile_matcher(pattern)
+
+
+def assertion_matcher(pattern: NameOrHandle) -> Matcher:
+    """Return the `matcher` of a pattern that a test looks for, and notify the listeners."""
+    matches = matcher(pattern)
+    for listener in assertion_listeners:
+        listener(name_of(pattern))
+    return matches
 
 
 @lru_cache(maxsize=256)
@@ -90,7 +101,7 @@ class Expectation:
         fields: Mapping[str, Any] | None = None,
     ) -> None:
         self.pattern: str = name_of(pattern)
-        self._matches = matcher(pattern)
+        self._matches = assertion_matcher(pattern)
         self._parts = {"measurements": measurements or {}, "metadata": metadata or {}}
         self._fields = fields or {}
 

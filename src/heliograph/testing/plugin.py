@@ -6,7 +6,7 @@ pytest loads it whenever heliograph is installed, but it does nothing until you 
 *   The fixture `telemetry_events` captures every event emitted during the test, and
     `telemetry_clock` freezes the clocks.
 *   `--telemetry-strict` fails a test that emits an undeclared event, or one that violates its
-    catalog.
+    catalog. It also lists asserted names that their namespace doesn't declare.
 *   `--telemetry-coverage` lists the declared events that no test emitted, as strict mode also
     does. `--telemetry-coverage-json FILE` writes that report to a file, and
     `--telemetry-fail-under PERCENT` fails the run below a threshold.
@@ -39,7 +39,7 @@ from heliograph._core.declared_catalogs import imported_catalogs
 from heliograph._core.policy import ALL_NAMESPACES, set_unreadable
 from heliograph.testing.capture import Captured, capture
 from heliograph.testing.clock import FrozenClock, frozen_clock
-from heliograph.testing.event_matching import matcher
+from heliograph.testing.event_matching import assertion_listeners, matcher
 
 if TYPE_CHECKING:
     from heliograph.catalog import Catalog, Document
@@ -197,6 +197,9 @@ class _SessionPlugin:
             buffer.close()
             buffer.replay(self._observer)
         self._observation = default().observe(self._observer.observe)
+        if strict:
+            assertion_listeners.append(self._observer.check_asserted)
+            config.add_cleanup(lambda: assertion_listeners.remove(self._observer.check_asserted))
 
     def pytest_unconfigure(self) -> None:
         self._observation.close()
@@ -279,6 +282,7 @@ class _SessionPlugin:
             return
         self._observer.emitted.update(results["emitted"])
         self._outside.load(results["outside"])  # all workers report the same import-time events
+        self._observer.asserted.load(results["asserted"])
         self._worker_catalogs.update(results["standalone"])
 
     def pytest_sessionfinish(self, session: pytest.Session) -> None:
@@ -288,6 +292,7 @@ class _SessionPlugin:
             output[_XDIST_OUTPUT_KEY] = {
                 "emitted": sorted(self._observer.emitted),
                 "outside": self._outside.dump(),
+                "asserted": self._observer.asserted.dump(),
                 "standalone": imported_catalogs(),
             }
             return
@@ -331,6 +336,9 @@ class _SessionPlugin:
     def pytest_terminal_summary(self, terminalreporter: pytest.TerminalReporter) -> None:
         if text := self._outside.report():
             terminalreporter.write_sep("=", "telemetry outside of tests", red=True)
+            terminalreporter.write_line(text)
+        if text := self._observer.asserted.report("asserted"):
+            terminalreporter.write_sep("=", "telemetry assertions", yellow=True)
             terminalreporter.write_line(text)
         if self._coverage is not None:
             terminalreporter.write_sep("=", "telemetry coverage")

@@ -15,6 +15,8 @@ from heliograph._core import declared_catalogs
 from heliograph._core.module_policy import CATALOG_VARIABLE
 from heliograph.catalog import Catalog
 from heliograph.catalog.find import with_embedded
+from heliograph.catalog.patterns import suggest
+from heliograph.testing.event_matching import matcher
 
 # Bounds memory when code generates event names, and keeps the report readable.
 MAX_FINDINGS: Final = 1000
@@ -53,8 +55,11 @@ class Findings:
     lenient: Sequence[Callable[[str], bool]] = ()
     """Predicates for events that `add` ignores, so that they don't count toward `MAX_FINDINGS`."""
 
+    def exempts(self, event: str) -> bool:
+        return any(allows(event) for allows in self.lenient)
+
     def add(self, event: str, problems: Iterable[str], location: str) -> None:
-        if any(allows(event) for allows in self.lenient):
+        if self.exempts(event):
             return
         finding = _StrictFinding(event, tuple(problems), location)
         if finding in self.counts or len(self.counts) < MAX_FINDINGS:
@@ -90,15 +95,15 @@ class Findings:
             }
         )
 
-    def report(self) -> str:
+    def report(self, verb: str = "emitted") -> str:
         """Return a report of the findings, or an empty string if there are none."""
         counted = list(self.counts.items())
         if not counted:
             return ""
-        lines = ["emitted, but not as the catalog declares:"]
+        lines = [f"{verb}, but not as the catalog declares:"]
         for finding, times in counted[:MAX_LISTED]:
             repeats = f" ({times} times)" if times > 1 else ""
-            lines.append(f"{finding.event}, emitted at {finding.location}{repeats}")
+            lines.append(f"{finding.event}, {verb} at {finding.location}{repeats}")
             lines += [f"  {problem}" for problem in finding.problems]
         if len(counted) > MAX_LISTED:
             lines.append(f"and {len(counted) - MAX_LISTED} more")
@@ -112,6 +117,7 @@ class RunObserver:
         self.emitted: set[str] = set()
         self.outside: Findings = Findings()  # violations outside any test
         self.current: Findings | None = None  # violations in the running test, from any thread
+        self.asserted: Findings = Findings()  # undeclared names that tests look for
         self._catalog = catalog
         self._with_modules = (0, catalog)  # the standalone module count, and the merged catalog
         self._strict = strict
@@ -149,6 +155,18 @@ class RunObserver:
             )
         findings = self.outside if self.current is None else self.current
         findings.add(event, problems, self._format_location(origin or _find_origin()))
+
+    def check_asserted(self, pattern: str) -> None:
+        """Record a name or pattern that matches nothing, if its namespace has a catalog."""
+        if self.current is not None and self.current.exempts(pattern):
+            return
+        pattern = str.__str__(pattern)  # pytest-xdist can't send an enum
+        catalog = self._current_catalog()
+        prefix = pattern.partition(".")[0] + "."
+        declared = [name for name in (*catalog.events, *catalog.spans) if name.startswith(prefix)]
+        if declared and not any(map(matcher(pattern), declared)):
+            problem = f"no catalog declares it; {suggest(pattern, declared)}"
+            self.asserted.add(pattern, [problem], self._format_location(_find_origin()))
 
     def _current_catalog(self) -> Catalog:
         """Return the run's catalogs, plus those of the generated modules used so far."""
