@@ -71,6 +71,20 @@ def test_valid_and_missing_values_are_not_logged(catalog, caplog):
     assert caplog.messages == []
 
 
+@pytest.mark.parametrize("is_monotonic", [True, False])
+def test_warning_about_a_decreasing_sum_names_the_setting_that_allows_it(
+    is_monotonic, catalog, caplog
+):
+    if not is_monotonic:
+        catalog.write_text(CATALOG.replace("instrument: sum", "instrument: sum, monotonic: false"))
+    telemetry = Telemetry()
+    with configure("none", telemetry=telemetry, catalogs=catalog):
+        telemetry.execute("scale.weighed", {"weight": -1.0}, {})
+
+    assert ("monotonic: false" in caplog.text) is is_monotonic
+    assert len(caplog.messages) == (1 if is_monotonic else 0)
+
+
 def test_warning_lists_at_most_ten_values(caplog):
     unfit = OmittedValues()
     for number in range(12):

@@ -197,6 +197,8 @@ class Choice(Shape):
 
     name: str
     options: tuple[str, ...]
+    unknown_option_fixes: tuple[tuple[str, str], ...] = ()
+    """Options that users expect, as lowercase letters only, with what to do instead."""
 
     def check(self, node: Node, where: Where, problems: FileProblems) -> ValidatedValue:
         if isinstance(node, Scalar) and node.value in self.options:
@@ -204,7 +206,9 @@ class Choice(Shape):
         options = ", ".join(self.options)
         if not isinstance(node, Scalar) or not node.text:
             return report_mismatch(node, where, problems, "a string", f"use one of {options}")
-        fix = did_you_mean(node.text, self.options, f"expected one of {options}")
+        fix = dict(self.unknown_option_fixes).get(re.sub(r"[^a-z]", "", node.text.lower()))
+        if fix is None:
+            fix = did_you_mean(node.text, self.options, f"expected one of {options}")
         problems.add(f"unknown {self.name} {shorten(node.text)!r}", where, fix)
         return INVALID
 
