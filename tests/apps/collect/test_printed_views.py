@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import math
 import time
+import traceback
 from dataclasses import replace
 from typing import Any
 
@@ -198,6 +199,67 @@ def in_utc(monkeypatch: pytest.MonkeyPatch) -> Any:
 )
 def test_log_record_is_one_line(fields: dict[str, Any], expected: str) -> None:
     assert text(log_line(build_log(**fields))) == expected
+
+
+OWN_FRAMES = (
+    '  File "/srv/shop/app.py", line 7, in main\n  File "/srv/shop/pay.py", line 12, in pay\n'
+)
+CAUSES = (
+    'Caused by shop.Declined\n  File "/srv/shop/card.py", line 3, in charge\n'
+    'Caused by bank.open.<locals>.Closed\n  File "/srv/bank.py", line 40, in open\n'
+)
+
+
+def printed_origin(stacktrace: object, code: dict[str, object] | None = None) -> str:
+    """Return what `collect` prints between a failure's event name and its service."""
+    log = build_log(attributes={"exception.stacktrace": stacktrace, **(code or {})})
+    (block,) = Viewer().add(Batch((), (), (log,)), 0)
+    assert isinstance(block, LineBlock)
+    return text(block.lines[0]).partition("shop.order.placed")[2].removesuffix("shop").strip()
+
+
+@pytest.mark.parametrize(
+    ("stacktrace", "expected"),
+    [
+        (OWN_FRAMES, "pay.py:12"),
+        (OWN_FRAMES + CAUSES, "caused by bank.open.<locals>.Closed  bank.py:40"),
+        (OWN_FRAMES + "Caused by KeyError\n", "caused by KeyError  pay.py:12"),
+        (OWN_FRAMES + 'OSError: see File "a.py", line 1, in f (Caused by Timeout)', "pay.py:12"),
+        (OWN_FRAMES + '  File "/srv/rules.py", line 2\n    if\nSyntaxError: no', "rules.py:2"),
+        ('  File "a\x1b[2J.py", line 1, in f', '"a\\u001b[2J.py":1'),
+        ("a.Failure\n\tat a.Shop.pay(Shop.java:3)\nCaused by: a.Closed", ""),
+        (7, ""),
+    ],
+    ids=["frames", "causes", "unraised cause", "message", "syntax", "escape", "Java", "number"],
+)
+def test_failure_shows_its_last_cause_and_frame(stacktrace: object, expected: str) -> None:
+    assert printed_origin(stacktrace) == expected
+
+
+def test_code_location_takes_precedence_over_the_stack_trace() -> None:
+    code: dict[str, object] = {"code.file.path": "/srv/views.py", "code.line.number": 5}
+
+    assert printed_origin(OWN_FRAMES, code) == "views.py:5"
+    assert printed_origin(OWN_FRAMES + CAUSES, code).endswith("Closed  views.py:5")
+    assert printed_origin(OWN_FRAMES, {"code.file.path": "/srv/views.py"}) == "pay.py:12"
+
+
+@pytest.mark.parametrize(
+    ("statement", "expected"),
+    [
+        ("raise", "pay.py:2"),
+        ("raise OSError from error", "pay.py:4"),
+        ("raise ExceptionGroup('tasks', [error]) from None", "pay.py:2"),
+    ],
+)
+def test_python_traceback_shows_where_its_last_exception_was_raised(
+    statement: str, expected: str
+) -> None:
+    source = f"try:\n    1 / 0\nexcept Exception as error:\n    {statement}"
+    with pytest.raises((ZeroDivisionError, OSError, ExceptionGroup)) as raised:
+        exec(compile(source, "/srv/pay.py", "exec"), {})
+
+    assert printed_origin("".join(traceback.format_exception(raised.value))) == expected
 
 
 def test_out_of_range_timestamp_is_omitted() -> None:
