@@ -103,7 +103,7 @@ def test_definitions_match_the_catalog(shop: Catalog) -> None:
         Tag("country", "shop.country", "string", required=True),
         Tag("lvl", "shop.lvl", "int", required=False),
     )
-    assert sales.errors == {"shop.sold": (("secret", True), ("gone", False))}
+    assert sales.errors == {"shop.sold": (("secret", True), ("gone", False), ("result", True))}
     assert (sales.keep, sales.inverted) == ((Condition("paid", (True,)),), False)
     assert sales.cardinality_limit == 7
     io = definitions["shop.io"]

@@ -51,6 +51,11 @@ _WORD_BOUNDARY: t.Final = r"[^A-Za-z]+|(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-
 # The parts of a URL.
 # `://user:password@` or `://token@`.
 _USERINFO: t.Final = r'://(?:[^/\s"?#:]*:[^/\s"]*|[^/\s"?#]+)@'
+# Only `://user:password@`, since the user of `ssh://git@host` is no secret. A port
+# before a query isn't a password, and neither is a tag before an image's digest.
+_LOGIN: t.Final = r'://[^/\s"?#:\[]*:(?!\d+[?#;])[^/\s"]*@(?!sha\d{3}:)'
+# A URL from its `://` on. In JSON, it ends before a quote that may be escaped.
+_URL_IN_TEXT: t.Final = r'://(?:[^\s"\\]|\\[^\s"])+'
 # `?name=` or `&name=`, even in a percent-encoded URL such as the value of `?next=`.
 # The name ends at any delimiter. It has spaces if a server has decoded the query.
 NAME_START: t.Final = r"(?:[?&;#]|%(?:25)?(?:3[Ff]|26))"
@@ -58,6 +63,8 @@ NAME_CHARACTER: t.Final = r"(?:[^?&;#=%]|%(?!(?:25)?(?:3[DFdf]|26)))"
 NAME_END: t.Final = r"(?:=|%(?:25)?3[Dd])"
 _PARAMETER_NAME: t.Final = rf"{NAME_START}({NAME_CHARACTER}{{0,768}}){NAME_END}"
 _PARAMETER_VALUE: t.Final = r"[^&]+"
+# This also ends with a string literal, as in the `repr` of a URL object.
+_PARAMETER_VALUE_IN_TEXT: t.Final = r"(?:[^&']|'(?![,)\]>]))+"
 # The origin, which may be empty, the path, and the query.
 _URL_PARTS: t.Final = r"(?s)(\w+://[^/?]*|)([^?]*)(.*)"
 
@@ -134,6 +141,32 @@ def redacted_urls(attributes: abc.Mapping[str, t.Any]) -> dict[str, t.Any]:
         if redacted is not value and redacted != value:
             changed[name] = redacted
     return changed
+
+
+def redact_declared(text: str) -> str:
+    """Redact only the passwords and secret query parameters of a string's URLs.
+
+    Unlike `redact_url`, this leaves alone whatever may be data.
+    """
+    if "://" not in text or not ("@" in text or "=" in text or "%" in text):
+        return text
+    return _compile(_URL_IN_TEXT).sub(_redact_declared_url, text)
+
+
+def _redact_declared_url(match: re.Match[str]) -> str:
+    url = _compile(_LOGIN).sub(f"://{REDACTED}@", match[0])
+    return redact_parameters(url, _PARAMETER_NAME, _PARAMETER_VALUE_IN_TEXT)
+
+
+def url_of(value: object) -> t.Any:
+    """Return the URL that a named tuple represents, or else the value itself.
+
+    The items of `urllib`'s, urllib3's and SQLAlchemy's URLs include the password.
+    """
+    if type(value) is tuple or not issubclass(type(value), tuple):
+        return value
+    text = value.geturl() if hasattr(value, "geturl") else str(value)
+    return text if re.match(r"[\w+.-]+://", str(text)) else value
 
 
 @lru_cache(4096)

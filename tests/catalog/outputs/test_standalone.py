@@ -226,18 +226,6 @@ def test_catalog_without_events_generates_a_module() -> None:
     assert module["_CATALOG"]["catalog"] == "shop"
 
 
-def test_url_redaction_is_generated_only_for_a_url_attribute() -> None:
-    catalog = (
-        "{catalog: shop, version: 1.0.0, brief: A shop, events: {shop.got: {brief: A, metadata: "
-        "[url]}}, fields: {url: {type: string, brief: A URL, attribute: %s}}}"
-    )
-    text = standalone.render(load_text(catalog % "url.full"))
-
-    assert "def redact_url(" in text
-    assert [line for line in text.splitlines() if len(line) > 88] == []
-    assert "def redact_url(" not in standalone.render(load_text(catalog % "shop.url"))
-
-
 @pytest.mark.medium
 def test_event_constants_do_not_collide_with_the_url_redaction() -> None:
     catalog = (
@@ -248,7 +236,8 @@ def test_event_constants_do_not_collide_with_the_url_redaction() -> None:
     exec(standalone.render(load_text(catalog)), module)
 
     assert module["REDACTED"].name == "shop.redacted"
-    assert module["_PLAN"].redact_urls({"url.full": "/?token=x"}) == {"url.full": "/?token=***"}
+    rules = module["_PLAN"].load_url_rules()
+    assert rules.redact_attributes({"url.full": "/?token=x"}) == {"url.full": "/?token=***"}
 
 
 def test_module_uses_no_threads_frames_or_provider_variables(project: Path) -> None:

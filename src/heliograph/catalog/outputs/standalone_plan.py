@@ -33,10 +33,11 @@ from heliograph.catalog.outputs.standalone_runtime import (
     MetricPlan,
     SpanPlan,
     StatusField,
+    UrlRules,
 )
-from heliograph.catalog.redaction import URL_ATTRIBUTES, redacted_urls
 from heliograph.catalog.span_names import naming_keys
 from heliograph.catalog.units import conversion
+from heliograph.catalog.url_redaction import URL_ATTRIBUTES, redact_declared, redacted_urls, url_of
 
 
 def build_plan(document: Document) -> ExportPlan:
@@ -64,9 +65,15 @@ def build_plan(document: Document) -> ExportPlan:
         events={event.name: _plan_event(event, document) for event in events},
         spans={span.name: _plan_span(span, document) for span in spans},
         metrics={name: _plan_metric(metric) for name, metric in document.metrics.items()},
-        redact_urls=redacted_urls if has_urls else None,
+        load_url_rules=_load_url_rules,
+        has_url_attributes=has_urls,
         sensitive_keys=tuple(sorted(sensitive_keys([document]))),
     )
+
+
+def _load_url_rules() -> UrlRules:
+    """Stand in for the generated function of the same name, which contains these functions."""
+    return UrlRules(redacted_urls, redact_declared, url_of)
 
 
 def _list_exported(fields: Iterable[FieldSpec]) -> list[str]:
