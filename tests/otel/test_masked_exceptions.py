@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import contextvars
 import gc
 import os
 import weakref
@@ -748,3 +749,209 @@ def test_exception_with_many_long_values_is_masked_whole(app, collector):
 
     messages = [span.status_message for span in collector.spans]
     assert messages == ["ValueError: unrelated"] * 16 + ["ValueError: ***"] * 4
+
+
+@pytest.mark.security
+@pytest.mark.thorough
+@pytest.mark.parametrize("sampler", ["always_on", "always_off"])
+def test_exception_that_is_logged_inside_the_span_is_masked(collector, sampler):
+    script = """
+from heliograph.otel.recording.sdk_names import get_logger_provider
+
+def log_failure(value):
+    try:
+        raise KeyError(value)
+    except KeyError as error:
+        log.exception("failed")
+        log.warning("failed: %s", str(error))
+        get_logger_provider().get_logger("desk").emit(body=f"failed: {error}")
+
+with heliograph.span("clinic.lookup", dict(patient=PATIENT)), heliograph.span("clinic.visit"):
+    log_failure(PATIENT)
+with heliograph.span("clinic.lookup") as lookup:
+    lookup.metadata["patient"] = PATIENT
+    log_failure(PATIENT)
+    lookup.measurements["fee"] = 987654
+    log_failure(987654)
+with heliograph.span("clinic.lookup", dict(patient=PATIENT)).at(10**18):
+    log_failure(PATIENT)
+log_failure(987654)
+"""
+    run_script(SCRIPT + script, export_to=collector, OTEL_TRACES_SAMPLER=sampler)
+
+    is_masked = ["***" in str(log) for log in logged(collector)]
+    assert (is_masked.count(True), is_masked.count(False)) == (12, 3)  # 3 are outside the spans
+    assert PATIENT not in str(collector.batches)
+
+
+@pytest.mark.security
+def test_inner_span_masks_the_values_of_the_spans_that_enclose_it(app, collector):
+    with (
+        app.telemetry.span("clinic.lookup", {"patient": PATIENT}),
+        app.telemetry.span("clinic.lookup", {"patient": "bob@clinic.example"}),
+        suppress(KeyError),
+        app.telemetry.span("clinic.visit"),
+    ):
+        raise KeyError(f"{PATIENT} bob@clinic.example")
+    app.flush()
+
+    assert collector.span("clinic.visit").status_message == "KeyError: '*** ***'"
+
+
+def test_span_masks_nothing_in_another_thread_or_after_ending_there(app):
+    lookup = app.telemetry.span("clinic.lookup", {"patient": PATIENT}).__enter__()
+    with ThreadPoolExecutor(1) as pool:
+        elsewhere = pool.submit(contextvars.Context().run, message_of, ValueError(PATIENT))
+        inside = message_of(ValueError(PATIENT))
+        pool.submit(lookup.__exit__, None, None, None)
+
+    assert [elsewhere.result(), inside] == [PATIENT, "***"]
+    assert message_of(ValueError(PATIENT)) == PATIENT
+
+
+def test_ended_span_does_not_keep_its_sensitive_value_alive(app):
+    patient = LazyPatient(int)
+    reference = weakref.ref(patient)
+    with app.telemetry.span("clinic.lookup", {"patient": patient}):
+        del patient
+    app.flush()
+    gc.collect()
+
+    assert reference() is None
+
+
+@pytest.mark.security
+@pytest.mark.thorough
+def test_truncated_log_field_keeps_no_part_of_the_line_at_the_cut(collector):
+    script = """
+report = "\\n".join(f"benign finding {n:03} " + "is confidential " * 5 for n in range(80))
+token = "Bearer " + "x" * 500  # its redaction moves the cut of the message into the field
+for prefix in [*("r" * length for length in range(0, 100, 7)), token]:
+    try:
+        with heliograph.span("clinic.lookup", dict(patient=report)):
+            raise ValueError(f"{prefix}\\n{report}")
+    except ValueError as error:
+        log.error("failed", extra=dict(text=str(error), error=error))
+try:
+    with heliograph.span("clinic.lookup", dict(patient=PATIENT)):
+        raise ValueError("r" * 4086 + PATIENT)
+except ValueError as error:
+    log.error("failed", extra=dict(text=str(error)))
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    assert len(logged(collector)) == 17
+    assert logged(collector)[-1].attributes["text"] == "r" * 4086 + "***"
+    assert "beni" not in str(collector.batches)
+
+
+class LazyPatient:
+    """Like an ORM's object, this calls a function whenever it is converted."""
+
+    def __init__(self, load):
+        self.load = load
+
+    def __repr__(self):
+        self.load()
+        return PATIENT
+
+
+def test_attributes_that_are_set_for_one_exception_read_a_bound_value_once(app, collector):
+    def count_reads(attribute_count):
+        reads = []
+        attributes = {f"reason{number}": f"no {PATIENT}" for number in range(attribute_count)}
+        patient = LazyPatient(lambda: reads.append(1))
+        with heliograph.bind(patient=patient), app.telemetry.span("clinic.visit"):
+            try:
+                raise KeyError(PATIENT)
+            except KeyError:
+                for key, value in attributes.items():
+                    get_current_span().set_attribute(key, value)
+        return len(reads)
+
+    assert count_reads(8) == count_reads(1) == 2  # a message may quote its `repr` or its `str`
+    app.flush()
+    assert PATIENT not in str(collector.batches)
+
+
+def test_changed_value_is_read_again_for_the_next_exception(app):
+    patient = {"name": "Ada Lovelace"}
+    with heliograph.bind(patient=patient):
+        messages = [message_of(ValueError("Ada Lovelace"))]
+        patient["name"] = "Grace Hopper"
+        messages.append(message_of(ValueError("Grace Hopper")))
+
+    assert messages == ["***", "***"]
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("name", ["user", "patient"], ids=["public", "sensitive"])
+def test_bound_object_that_runs_a_traced_query_is_not_read_again_for_it(collector, name):
+    script = f"""
+tracer = trace.get_tracer("driver")
+
+def query(statement):
+    with tracer.start_as_current_span(statement) as span:
+        span.set_attribute("db.statement", statement)
+        log.warning("slow query")
+
+class LazyUser:
+    def __repr__(self):
+        query("load user")
+        return PATIENT
+
+with heliograph.bind({name}=LazyUser(), tenant="north"):
+    try:
+        raise KeyError("missing")
+    except KeyError:
+        query("insert")
+        query("update")
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    queries = [span.name for span in collector.spans]
+    assert queries.count("load user") == (1 if name == "user" else 2)  # for `repr` and `str`
+    assert {span.attributes["tenant"] for span in collector.spans} == {"north"}
+    assert collector.span("update").attributes.get(name) == (PATIENT if name == "user" else None)
+
+
+@pytest.mark.thorough
+def test_program_that_logs_inside_an_except_block_keeps_its_error_messages(collector):
+    script = """
+try:
+    raise RuntimeError("no running event loop")
+except RuntimeError:
+    for number in range(300):
+        with heliograph.bind(patient=f"{number}.{PATIENT}"):
+            log.warning("served")
+        with contextlib.suppress(KeyError):
+            with heliograph.span("clinic.lookup", dict(patient=f"{number}.{PATIENT}")):
+                raise KeyError(f"{number}.{PATIENT}")
+    with contextlib.suppress(OSError), heliograph.span("clinic.visit"):
+        raise OSError("the disk is full")
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    assert collector.span("clinic.visit").status_message == "OSError: the disk is full"
+    assert PATIENT not in str(collector.batches)
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("patient", [PATIENT, REPORT], ids=["short", "long"])
+def test_context_that_quotes_the_value_is_masked_on_its_own(app, patient):
+    error = RuntimeError("lookup failed")
+    error.__context__ = ValueError(patient)
+
+    fail(app.telemetry, error, patient)
+
+    assert set(message_of(error.__context__).removesuffix("}").split()) == {"***"}
+
+
+def test_values_beyond_the_limit_of_an_exception_are_masked_but_not_kept(app):
+    patients = [f"{name} " * 400 for name in ("first", "other")]
+    error = ValueError(f"unknown:\n{patients[0]}\n{patients[1]}")
+    for patient in patients:
+        fail(app.telemetry, error, patient)
+
+    assert message_of(error).split() == ["unknown:", "***", "***"]
+    assert "other" not in repr(sensitive_values._remembered[id(vars(error))])

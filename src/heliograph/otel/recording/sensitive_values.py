@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Find the values of sensitive fields that the text of an exception may repeat.
 
-When an exception fails an operation or is logged, a `Mask` for each sensitive value in scope is
-remembered with it, because it propagates to outer spans and is logged after those values are gone.
-The masks are in a table for the whole process, so the exception is neither modified nor kept alive.
-Its causes and members get them too, whereas an exception that was merely being handled only gets
-the values that it quotes. The table holds the latest 10,000 exceptions.
+When an exception fails an operation or is logged, a `Mask` for each sensitive value of the event,
+the open spans and the bound fields is remembered with it, because it propagates to outer spans and
+is logged after those values are gone. Its causes and members get the masks too, whereas an
+exception that was merely being handled only gets those of the values that it quotes. They are in a
+table of the process's latest 10,000 exceptions, which are neither modified nor kept alive. Besides,
+each thread or task keeps the values that it read last, so that it reads them once per exception.
 """
 
 from __future__ import annotations
@@ -15,12 +16,15 @@ import sys
 import weakref
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextvars import ContextVar
 from typing import Any, Final, NamedTuple
 
 from heliograph import Error
 from heliograph._core.context import bound
 from heliograph._core.policy import record
+from heliograph._core.spans import sensitive_values_of_open_spans
 from heliograph.catalog.bound_redaction import shared_redactor
+from heliograph.otel.recording.lazy_values import INERT_TYPES, is_reading, read_guarded
 from heliograph.otel.recording.value_masks import MAX_CHARACTERS, Mask, create_mask, texts_to_mask
 
 _MAX_EXCEPTIONS: Final = 10_000
@@ -36,6 +40,19 @@ class _Entry(NamedTuple):
     masks: dict[int, Mask]
 
 
+class _Reading(NamedTuple):
+    """The masks of some values for a chain of exceptions.
+
+    Attributes:
+        masks: By the address of the value, followed by those of the exceptions' identities.
+        objects: Keeps those addresses from being reused.
+    """
+
+    masks: Mapping[tuple[int, ...], Mask]
+    objects: Sequence[object]
+
+
+_last_reading: Final = ContextVar[_Reading | None]("heliograph_last_reading", default=None)
 # The key is the address of an exception's identity, which the entry keeps from being reused. Each
 # update is one atomic call, so that neither threads nor forks need a lock.
 _remembered: Final[OrderedDict[int, _Entry]] = OrderedDict()
@@ -84,7 +101,7 @@ def handled_texts() -> Sequence[str]:
     Libraries set many attributes, so this remembers nothing, and only reads the bound values.
     """
     handled = sys.exception()
-    if handled is None or not (_remembered or bound()):
+    if handled is None or not (_remembered or bound()) or is_reading():
         return ()
     chain = _chain_of([handled])
     masks = [*_read_masks(_sensitive_bound_values(), chain), *_remembered_masks(chain)]
@@ -103,7 +120,7 @@ def identity_of(exception: BaseException) -> object:
 
 
 def _values_in_scope() -> list[object]:
-    return _sensitive_bound_values()
+    return sensitive_values_of_open_spans() + _sensitive_bound_values()
 
 
 def _sensitive_bound_values() -> list[object]:
@@ -113,7 +130,20 @@ def _sensitive_bound_values() -> list[object]:
 
 
 def _read_masks(values: Sequence[object], chain: Sequence[BaseException]) -> list[Mask]:
-    return [create_mask(value, chain) for value in values]
+    """Return the values' masks. Reading a value can take milliseconds, or run a query."""
+    if is_reading():
+        return [create_mask(value, chain) for value in values if type(value) in INERT_TYPES]
+    identities = [*map(identity_of, chain)]
+    by_key = {(id(value), *map(id, identities)): value for value in values if value is not None}
+    last = _last_reading.get()
+    known = {} if last is None else last.masks
+    masks = {
+        key: known[key] if key in known else read_guarded(create_mask, value, chain)
+        for key, value in by_key.items()
+    }
+    if not masks.keys() <= known.keys():
+        _last_reading.set(_Reading(masks, [*values, *identities]))
+    return [*masks.values()]
 
 
 # -- The table ------------------------------------------------------------------------------------

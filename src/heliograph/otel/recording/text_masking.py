@@ -17,6 +17,8 @@ _MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, on
 _MIN_SUBSTRING_LENGTH: Final = 4
 # Masking a line number or a directory would reveal the value, and damage the stack trace.
 _FRAME: Final = lazy_pattern(r'(?m)(^[ |]++File "[^"\n]*+", line \d++, in \S++$)')
+# How `plain` marks a string that it has truncated inside a container.
+_TRUNCATION_MARK: Final = lazy_pattern(r"(… \(\d+ characters\))")
 
 
 def mask_texts(text: str, sensitive: Sequence[str]) -> str:
@@ -34,6 +36,24 @@ def mask_texts(text: str, sensitive: Sequence[str]) -> str:
             truncated = f"{re.escape(quoted[:_START_LENGTH])}.*"
             parts[::2] = [re.sub(truncated, REDACTED, part) for part in parts[::2]]
     return "".join(parts)
+
+
+def mask_truncated(text: str, sensitive: Sequence[str]) -> str:
+    """Mask what remains of a sensitive text where a string was cut.
+
+    That is too little for `mask_texts`, which would otherwise mask every prefix of a value.
+    """
+    parts = _TRUNCATION_MARK.split(text)
+    parts[::2] = [_mask_end(part, sensitive) for part in parts[::2]]
+    return "".join(parts)
+
+
+def _mask_end(text: str, sensitive: Sequence[str]) -> str:
+    for start in range(max(0, len(text) - _START_LENGTH), len(text) - len(REDACTED)):
+        end = text[start:]
+        if any(quoted.startswith(end) for quoted in sensitive):
+            return text[:start] + REDACTED
+    return text
 
 
 def escaped_forms(text: str) -> list[str]:

@@ -1,0 +1,30 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Keep the reading of a lazy value from causing telemetry that reads it again.
+
+Converting an ORM's object can run a query. That query's span and log records would convert the same
+object, until the recursion limit, so they only get the values that can't be lazy.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, Final, TypeVar
+
+_T = TypeVar("_T")
+
+INERT_TYPES: Final = frozenset({str, bytes, int, float, bool})
+"""The types whose conversion runs none of the application's code."""
+
+_is_reading: Final = ContextVar("heliograph_is_reading_values", default=False)
+is_reading: Final = _is_reading.get
+"""Return whether the caller runs inside `read_guarded`."""
+
+
+def read_guarded(read: Callable[..., _T], *arguments: Any) -> _T:
+    """Call a function that converts the application's values."""
+    token = _is_reading.set(True)
+    try:
+        return read(*arguments)
+    finally:
+        _is_reading.reset(token)
