@@ -111,6 +111,19 @@ def test_failed_line_comes_first_and_causes_follow() -> None:
     ]
 
 
+def test_causes_without_messages_each_have_their_own_frames() -> None:
+    frame = '  File "/srv/shop/main.py", line {}, in buy\n'.format
+    text = f"{frame(1)}Caused by ExceptionGroup\n{frame(2)}Caused by shop.Declined\n{frame(3)}"
+
+    assert failed_line_first(prepare_stack_trace(text), "OSError") == [
+        ("place", frame(1).strip()),
+        ("cause", "Caused by ExceptionGroup"),
+        ("place", frame(2).strip()),
+        ("cause", "Caused by shop.Declined"),
+        ("place", frame(3).strip()),
+    ]
+
+
 def test_failed_task_of_an_exception_group_comes_first() -> None:
     def task() -> LookupError:
         try:

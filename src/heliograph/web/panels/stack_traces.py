@@ -49,6 +49,8 @@ _CHAIN_LABELS: Final = {
     "The above exception was the direct cause of the following exception:": "Caused by ",
     "During handling of the above exception, another exception occurred:": "While handling ",
 }
+# In the stack trace of an undeclared span, each cause follows the frames that it led to.
+_CAUSE_WITHOUT_MESSAGE: Final = re.compile(r"Caused by [\w.<>]+")
 _SINGLE_MEMBER_SUFFIX: Final = " (1 sub-exception)"
 # A class name has several capitalized parts, unlike a status such as "Timeout" or "UNKNOWN".
 _EXCEPTION_CLASS: Final = re.compile(r"(?:\w+\.)*(?:_?[A-Z]\w*[A-Z][a-z]\w*|Exception)(?::|$)")
@@ -203,16 +205,20 @@ def _strip_margin(line: str) -> str:
 
 def _parse_exceptions(text: str) -> list[_RaisedException]:
     """Return the exceptions in a stack trace: causes first, and a group before its members."""
-    exceptions = [_RaisedException()]
+    current = _RaisedException()
+    exceptions = [current]
     for block in _parse_blocks(text):
-        current = exceptions[-1]
         if isinstance(block, _Frame):
             current.frames.append(block)
         elif isinstance(block, _Fold):
             current.folds.append(block)
         elif isinstance(block, _Separator):
             current.chain_label = _CHAIN_LABELS.get(_strip_margin(block.line), "")
-            exceptions.append(_RaisedException())
+            current = _RaisedException()
+            exceptions.append(current)
+        elif _CAUSE_WITHOUT_MESSAGE.fullmatch(block.lines[-1]):
+            current = _RaisedException(headline=block.lines[-1])
+            exceptions.insert(0, current)
         elif not current.headline:
             lines = (line for line in block.lines if _strip_margin(line).strip(_ELLIPSIS))
             first_line = next(lines, "")
