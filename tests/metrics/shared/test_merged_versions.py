@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph import metrics
+from heliograph.metrics import tag_values
 from heliograph.metrics.definitions import Scope, Tag
 from heliograph.metrics.exponential_buckets import MAX_SCALE
 from heliograph.metrics.points import ExponentialPoint, HistogramPoint
@@ -63,6 +64,27 @@ def test_change_to_exponential_buckets_keeps_the_count(old: Any, tmp_path: Path)
     assert isinstance(during, ExponentialPoint)
     assert during.zero_count + sum(during.counts) == during.count == 5
     assert after.zero_count + sum(after.counts) == after.count == 6
+
+
+def test_stored_series_with_a_password_is_merged_into_the_redacted_one(tmp_path, monkeypatch):
+    definition = metrics.counter("t", event=ORDER_EVENT, tags=["broker"])
+
+    def count(worker, password):
+        worker.telemetry.execute(ORDER_EVENT, {}, {"broker": f"amqp://app:{password}@mq"})
+
+    with monkeypatch.context() as earlier_release:
+        earlier_release.setattr(tag_values, "redact_declared", str)
+        old = FakeWorker(tmp_path, definition)
+        count(old, "first")
+        count(old, "second")
+        old.kill()
+    new = FakeWorker(tmp_path, definition)
+    count(new, "second")
+
+    [metric] = new.aggregate.collect()
+    assert [(point.attributes, point.value) for point in metric.points] == [
+        ({"broker": "amqp://***@mq"}, 3)
+    ]
 
 
 def test_series_continues_across_scope_versions(tmp_path: Path) -> None:
