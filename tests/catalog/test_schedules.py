@@ -257,6 +257,18 @@ def test_gauges_export_neither_unlisted_jobs_nor_sensitive_values(telemetry):
     assert "ada" not in repr([dict(point.attributes) for point in points])
 
 
+def test_error_fails_a_job_that_declares_no_result(telemetry):
+    catalog = load(DUMP, CATALOG.replace('    stop: {metadata: ["result?"]}\n', ""))
+    aggregate = Aggregate(from_catalog(Catalog([catalog])), telemetry=telemetry)
+    aggregate.attach()
+
+    with telemetry.span("mill.job", {"task": "dump"}) as span:
+        span.metadata["result"] = heliograph.Error("ada")
+
+    _, last_end = aggregate.collect()
+    assert [point.attributes["error.type"] for point in last_end.points] == ["_OTHER"]
+
+
 EXPORT_SCRIPT = """
 import sys, mill
 from heliograph import otel

@@ -321,6 +321,15 @@ def test_measurement_failed_result_and_point_event_are_masked(app, collector):
     assert collector.log("clinic.rejected").attributes["exception.message"] == "'***'"
 
 
+def test_class_stays_readable_if_a_sensitive_result_holds_the_exception(collector):
+    error = TimeoutError("the bank is slow")
+    catalog = CLINIC.replace("brief: Outcome", "brief: Outcome, sensitivity: sensitive")
+    with exporting(collector, catalog) as app, app.telemetry.span("clinic.lookup") as lookup:
+        lookup.metadata["result"] = Error(error)
+
+    assert stacktrace_of(error) == "TimeoutError: ***\n"
+
+
 def test_value_that_only_the_start_event_has_is_masked(app, collector):
     with suppress(KeyError), app.telemetry.span("clinic.lookup", {"patient": PATIENT}) as lookup:
         del lookup.metadata["patient"]

@@ -78,6 +78,11 @@ ACCEPTED = [
         "A snapshot's repr only omits sensitive fields.",
     ),
     Accepted(
+        "event: password in a URL without *",
+        f"Console|JsonLines|LogLine|{_SNAPSHOTS}",
+        "With or without a catalog, local output only redacts the fields with a URL attribute.",
+    ),
+    Accepted(
         "exception: *|library: exception's *",
         f"Console|JsonLines|LogLine|{_SNAPSHOTS}",
         "Only the export masks values in exceptions. Locally, that takes `exceptions: class`.",

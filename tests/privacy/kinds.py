@@ -85,6 +85,14 @@ def _quoted_in_record(vault: Vault, canary: Canary) -> None:
         _log.exception("not found")
 
 
+def _quoted_inside_span(vault: Vault, canary: Canary) -> None:
+    with vault.span("find", **canary.fields("door", "holder")):
+        try:
+            raise KeyError(canary.sentence)
+        except KeyError:
+            _log.exception("not found")
+
+
 def _copied_by_library(copy: Callable[[KeyError], object], *, is_handled: bool = True) -> Emit:
     """Return a function that passes an exception to `copy`, inside or after its `except` block."""
 
@@ -179,6 +187,7 @@ _ALL_KINDS: Sequence[Kind] = [
     Kind("event: nested sensitive key", EVENT, lambda v, c: v.emit({"box": {"items": [c.fields("door", "holder")]}})),
     Kind("event: unexported field", EVENT | METRICS, lambda v, c: v.emit(c.fields("label", "note"))),
     Kind("event: URL password", EVENT | METRICS, lambda v, c: v.emit({"link": c.url})),
+    Kind("event: password in a URL without a URL attribute", EVENT | METRICS, lambda v, c: v.emit({"label": c.url})),
     Kind("event: undeclared key beside a sensitive field", EVENT | METRICS, lambda v, c: v.emit(c.fields("door", "former"))),
     Kind("event: undeclared key of a public event", Route.LOGS | PRINTED, lambda v, c: v.execute("noted", c.fields("detail", "former"))),
     Kind("bound: sensitive field", CONTEXT | METRICS, lambda v, c: v.emit(context=c.fields("tenant", "visitor"))),
@@ -187,6 +196,7 @@ _ALL_KINDS: Sequence[Kind] = [
     Kind("bound: nested sensitive key", EVENT, lambda v, c: v.emit(context={"party": [c.fields("tenant", "visitor")]})),
     Kind("exception: sensitive field in its span and an outer one", Route.SPANS | Route.LOGS | PRINTED, _quoted_in_span),
     Kind("exception: sensitive field in a logging record", Route.LOGS | PRINTED, _quoted_in_record),
+    Kind("exception: open span's sensitive field in a logging record", Route.LOGS, _quoted_inside_span),
     Kind("exception: sensitive bound field", Route.SPANS | Route.LOGS | PRINTED, _quoted_within),
     Kind("library: exception's text in an attribute", Route.SPANS, _copied_by_library(lambda error: _library_span({"retry.reason": repr(error)}))),
     Kind("library: exception's text in a status", Route.SPANS, _copied_by_library(_library_status, is_handled=False)),

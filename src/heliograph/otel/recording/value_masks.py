@@ -10,6 +10,7 @@ from traceback import StackSummary
 from typing import Final, NamedTuple
 
 from heliograph._util.lazy_patterns import lazy_pattern
+from heliograph.catalog.exported import error_type
 from heliograph.catalog.redaction import redact_text
 from heliograph.otel.recording.text_masking import escaped_forms
 from heliograph.plain import Limits, plain
@@ -55,7 +56,8 @@ class Mask(NamedTuple):
 
 def create_mask(value: object, exceptions: Sequence[BaseException]) -> Mask:
     """Read a value, and return its mask for these exceptions."""
-    texts = frozenset(map(str.strip, _texts_of(value))) - {""}
+    # A result may contain the exception, whose class is exported anyway.
+    texts = frozenset(map(str.strip, _texts_of(value))) - {"", *map(error_type, exceptions)}
     lines = {line for text in texts for line in _revealing_lines(text)}
     size = sum(map(len, lines))
     if size > MAX_CHARACTERS:

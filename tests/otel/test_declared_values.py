@@ -1,0 +1,279 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The URLs, results and undeclared keys of declared events, with a bridge and without one."""
+
+from __future__ import annotations
+
+import json
+from contextlib import suppress
+from enum import Enum
+from typing import NamedTuple
+from urllib.parse import urlparse, urlsplit
+
+import pytest
+import sqlalchemy
+import urllib3.util
+
+import heliograph
+from heliograph import Error, otel
+from heliograph.catalog import Catalog, load_text
+from heliograph.metrics import Aggregate, counter
+from tests.support.exporting import exporting
+from tests.support.known_catalogs import forget_catalogs
+from tests.support.standalone import import_standalone
+
+DEPOT = """
+catalog: depot
+version: 1.0.0
+brief: A depot
+fields:
+  broker: {type: string, brief: A URL}
+  mirrors: {type: "string[]", brief: Some URLs}
+  settings: {type: any, brief: Anything}
+  depth: {type: int, unit: "{message}", brief: Queued messages}
+  result: {type: result, brief: The outcome}
+  cause: {type: exception, brief: What went wrong}
+  depot_reason: {type: string, key: reason, brief: Why}
+events:
+  depot.failed: {brief: A failure, metadata: ["reason?", "kind?", "cause?"]}
+  depot.refused: {brief: A refusal, metadata: [depot_reason]}
+  depot.measured: {brief: A depth, measurements: [depth], metadata: [broker], log: false}
+  depot.closed: {brief: A connection was closed, metadata: [broker]}
+spans:
+  depot.send:
+    brief: A message is sent
+    span_name: "send {broker}"
+    metadata: ["broker?", "mirrors?", "settings?"]
+    stop: {metadata: ["result?"]}
+metrics:
+  depot.sent: {brief: Messages, instrument: counter, event: depot.send, tags: [broker, error.type]}
+"""
+GAUGE = """\
+  depot.depth:
+    {brief: Depth, instrument: gauge, event: depot.measured, measurement: depth, tags: [broker],
+     ended_by: depot.closed}
+"""
+BROKER = "amqp://app:hunter2@mq:5672/orders"
+REDACTED_BROKER = "amqp://***@mq:5672/orders"
+
+
+@pytest.fixture(params=["bridge", "standalone module"])
+def send(request, application):
+    """The handle of `depot.send`, whose export `application` receives."""
+    if request.param == "bridge":
+        with otel.instrument(Catalog([load_text(DEPOT)]), **application.providers()):
+            yield lambda **metadata: heliograph.span("depot.send", metadata)
+    else:
+        module = import_standalone(DEPOT)
+        module.use_providers(*application.providers().values())
+        yield module.SEND
+        forget_catalogs()
+
+
+def last_span(application):
+    return application.spans.get_finished_spans()[-1]
+
+
+def totals(application):
+    (resource,) = application.reader.get_metrics_data().resource_metrics
+    metrics = {metric.name: metric for scope in resource.scope_metrics for metric in scope.metrics}
+    points = metrics["depot.sent"].data.data_points
+    return {tuple(point.attributes.values()): point.value for point in points}
+
+
+UNCHANGED = [
+    "abfss://raw@account/x",
+    "ssh://git@host",
+    "ssh://git@host:22/repo.git@v1",
+    "docker://nginx:1.25@sha256:0d17b565c37bcbd895e9d92315a05c1c3c9a29f762b011a10c54a66cd53c9b31",
+    "http://h:8080?to=a@b.org",
+    "http://[::1]:8080#a@b.org",
+    "jdbc:sqlserver://db:1433;user=ann@corp",
+    "https://shop/confirm/0123456789012345678901234?page=2&q=a%20b",
+    "password=hunter2 and ann:hunter2@host are no URLs",
+    "https://shop/ has token=hunter2 after it",
+]
+REDACTED = {
+    BROKER: REDACTED_BROKER,
+    "redis://:hunter2@cache": "redis://***@cache",
+    "smtp://ann@corp:p@ss#w?rd@mail:587": "smtp://***@mail:587",
+    "mongodb://ann:1234@a:27017,b:27017/shop": "mongodb://***@a:27017,b:27017/shop",
+    "postgresql://ann:hunter2@/shop?host=/run": "postgresql://***@/shop?host=/run",
+    "amqp://a:hunter2@one;amqp://a:hunter2@two": "amqp://***@one;amqp://***@two",
+    "https://s3/a?X-Amz-Signature=hunter2&page=2": "https://s3/a?X-Amz-Signature=***&page=2",
+    "jdbc:sqlserver://db:1433;password=hunter2": "jdbc:sqlserver://db:1433;password=***",
+    "ünreachable: https://api/?token=hunter2 today": "ünreachable: https://api/?token=*** today",
+}
+
+
+@pytest.mark.security
+def test_only_passwords_and_secret_parameters_are_redacted(send, application):
+    expected = {url: url for url in UNCHANGED} | REDACTED
+    for url, redacted in expected.items():
+        with send(broker=url, mirrors=[url, "none"], settings={"urls": [url, f'"{url}"']}):
+            pass
+
+        span = last_span(application)
+        assert span.name == f"send {redacted}"
+        assert span.attributes["depot.broker"] == redacted
+        assert span.attributes["depot.mirrors"] == (redacted, "none")
+        assert json.loads(span.attributes["depot.settings"])["urls"] == [redacted, f'"{redacted}"']
+    assert totals(application) == {(redacted,): 1 for redacted in expected.values()}
+
+
+class Url:
+    def __repr__(self):
+        return f"Url('{BROKER}?token=hunter2')"
+
+
+class Broker(Enum):
+    MAIN = BROKER
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        urlsplit(BROKER),
+        urlparse(BROKER),
+        urllib3.util.parse_url(BROKER),
+        sqlalchemy.make_url(BROKER),
+        Broker.MAIN,
+        Url(),
+    ],
+    ids=["urlsplit", "urlparse", "urllib3", "SQLAlchemy", "enum", "repr"],
+)
+def test_url_object_keeps_its_host_but_no_secret(send, application, url):
+    with send(mirrors=[url], settings=url):
+        pass
+
+    attributes = last_span(application).attributes
+    assert REDACTED_BROKER in attributes["depot.mirrors"][0]
+    assert REDACTED_BROKER in attributes["depot.settings"]
+    assert "hunter2" not in str(attributes)
+
+
+def test_named_tuple_that_is_no_url_stays_a_list(send, application):
+    class Address(NamedTuple):
+        host: str
+        port: int
+
+    with send(settings=Address("mq", 5672)):
+        pass
+
+    assert last_span(application).attributes["depot.settings"] == '["mq", 5672]'
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("wrap", [str, lambda text: [text]])
+def test_password_at_the_length_limit_is_redacted_before_truncation(send, application, wrap):
+    for length in range(4070, 4090):
+        with send(settings=wrap(f"{'x' * length} {BROKER}")):
+            pass
+
+        assert "app:" not in last_span(application).attributes["depot.settings"]
+
+
+def test_series_that_only_differ_in_their_password_are_merged(send, application):
+    for password in "old", "new", "new":
+        with send(broker=BROKER.replace("hunter2", password)):
+            pass
+
+    assert totals(application) == {(REDACTED_BROKER,): 3}
+
+
+def test_gauge_with_a_redacted_tag_ends(collector):
+    with exporting(collector, DEPOT + GAUGE) as app:
+        for broker in BROKER, "amqp://other":
+            app.telemetry.execute("depot.measured", {"depth": 7}, {"broker": broker})
+        app.telemetry.execute("depot.closed", {}, {"broker": BROKER})
+
+    points = [point for point in collector.metric("depot.depth").points if point.value is not None]
+    assert [point.attributes for point in points] == [{"depot.broker": "amqp://other"}]
+
+
+def test_metric_that_is_defined_in_code_redacts_its_tags(telemetry):
+    aggregate = Aggregate([counter("depot.closed.count", tags=["broker"])], telemetry=telemetry)
+    aggregate.attach()
+
+    telemetry.execute("depot.closed", {"count": 1}, {"broker": BROKER})
+
+    (metric,) = aggregate.collect()
+    assert [dict(point.attributes) for point in metric.points] == [{"broker": REDACTED_BROKER}]
+
+
+@pytest.mark.parametrize(
+    ("reason", "error_type"),
+    [
+        ("declined", "declined"),
+        ("the card has expired", "_OTHER"),
+        (Broker.MAIN, "MAIN"),
+        (("timeout", 3), "timeout"),
+        (OSError("refused"), "OSError"),
+        (503, "_OTHER"),
+    ],
+    ids=str,
+)
+def test_reason_of_a_declared_result_is_the_error_type(send, application, reason, error_type):
+    with send() as span:
+        span.metadata["result"] = Error(reason)
+
+    assert not last_span(application).status.is_ok
+    assert last_span(application).attributes["error.type"] == error_type
+    assert totals(application) == {(error_type,): 1}
+
+
+def test_error_in_an_exception_field_named_result_fails_the_event(collector):
+    catalog = DEPOT.replace("cause: {", "cause: {key: result, ")
+    with exporting(collector, catalog) as app:
+        app.telemetry.execute("depot.failed", {}, {"result": Error(OSError())})
+
+    assert collector.log("depot.failed").attributes["error.type"] == "OSError"
+
+
+def test_key_that_all_events_of_a_span_carry_is_reported_once(collector, caplog):
+    with exporting(collector, DEPOT) as app:
+        for fails in False, True, False:
+            with suppress(OSError), app.telemetry.span("depot.send", {"tenant": "north"}):
+                if fails:
+                    raise OSError
+            app.flush()
+
+    assert caplog.text.count("metadata.tenant") == 1
+
+
+def test_measurement_that_first_occurs_later_is_reported(collector, caplog):
+    with exporting(collector, DEPOT) as app:
+        app.telemetry.execute("depot.failed", {"system_time": 10**18})
+        app.flush()
+        assert caplog.messages == []
+        app.telemetry.execute("depot.failed", {"duration": 5})
+
+    assert "depot.failed measurements.duration" in caplog.text
+
+
+def test_keys_that_are_data_are_reported_up_to_a_limit(collector, caplog):
+    with exporting(collector, DEPOT) as app:
+        for number in range(1100):
+            app.telemetry.execute("depot.failed", {}, {f"order_{number}": 1})
+
+    assert caplog.text.count("No catalog declares these values") <= 110
+    assert "order_1050" not in caplog.text
+
+
+def test_real_exception_and_the_suggested_declaration_cause_no_warning(collector, caplog):
+    with exporting(collector, DEPOT) as app:
+        metadata = {"reason": OSError(), "kind": "error", "cause": None}
+        app.telemetry.execute("depot.failed", {}, metadata)
+        app.telemetry.execute("depot.refused", {}, {"reason": "sold_out"})
+
+    assert collector.log("depot.refused").attributes == {"depot.reason": "sold_out"}
+    assert caplog.messages == []
+
+
+def test_exception_fields_with_other_values_are_reported(collector, caplog):
+    with exporting(collector, DEPOT) as app:
+        app.telemetry.execute("depot.failed", {}, {})
+        app.telemetry.execute("depot.failed", {}, {"reason": "sold_out", "cause": "hunter2"})
+
+    assert "`depot_reason: {type: string, key: reason," in caplog.text
+    assert "metadata.cause: expected exception, got str" in caplog.text
+    assert "hunter2" not in caplog.text
