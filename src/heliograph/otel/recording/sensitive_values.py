@@ -67,8 +67,8 @@ def remember_values(
     values += [metadata.get(key) for key in policy.hidden_metadata(event)]
     values += _sensitive_bound_values()
     raised = [failure.reason if type(failure) is Error else failure]
-    if values and (chain := _chain_of(raised)):
-        _remember(_read_masks(values, chain), raised, chain)
+    if values and (chain := _chain_of(raised)) and (masks := _read_masks(values, chain)):
+        _remember(masks, raised, chain)
 
 
 def sensitive_texts(*exceptions: object) -> Sequence[str]:
@@ -76,7 +76,7 @@ def sensitive_texts(*exceptions: object) -> Sequence[str]:
 
     That covers the given exceptions, of which any may be None, and the one being handled.
     """
-    values = _values_in_scope()
+    values = sensitive_values_of_open_spans() + _sensitive_bound_values()
     if not (values or _remembered) or not (chain := _chain_of([*exceptions, sys.exception()])):
         return ()
     masks = _read_masks(values, chain)
@@ -89,7 +89,8 @@ def sensitive_texts_in(logged: logging.LogRecord, raised: object = None) -> Sequ
 
     An exception from a future or from `asyncio.gather` is often logged without `exc_info`.
     """
-    if not _remembered and not _values_in_scope():  # most records need no search
+    # Most records need no search.
+    if not (_remembered or sensitive_values_of_open_spans() or _sensitive_bound_values()):
         return ()
     exceptions = [*_find_exceptions([raised, *vars(logged).values()], _MAX_LOGGED_DEPTH)]
     return sensitive_texts(*exceptions) if exceptions or sys.exception() is not None else ()
@@ -119,10 +120,6 @@ def identity_of(exception: BaseException) -> object:
 # -- The values in scope --------------------------------------------------------------------------
 
 
-def _values_in_scope() -> list[object]:
-    return sensitive_values_of_open_spans() + _sensitive_bound_values()
-
-
 def _sensitive_bound_values() -> list[object]:
     if not (fields := bound()):
         return []
@@ -131,10 +128,12 @@ def _sensitive_bound_values() -> list[object]:
 
 def _read_masks(values: Sequence[object], chain: Sequence[BaseException]) -> list[Mask]:
     """Return the values' masks. Reading a value can take milliseconds, or run a query."""
-    if is_reading():
+    # Spans often have an empty mapping, and testing anything else for emptiness may evaluate it.
+    values = [value for value in values if value is not None and (type(value) is not dict or value)]
+    if not values or is_reading():
         return [create_mask(value, chain) for value in values if type(value) in INERT_TYPES]
     identities = [*map(identity_of, chain)]
-    by_key = {(id(value), *map(id, identities)): value for value in values if value is not None}
+    by_key = {(id(value), *map(id, identities)): value for value in values}
     last = _last_reading.get()
     known = {} if last is None else last.masks
     masks = {
@@ -158,7 +157,7 @@ def _remember(
     own = set(map(id, _chain_of(raised, contexts=False)))
     for mask in masks:
         if not mask.texts and mask.clean_lines is None:
-            continue  # the value is missing or empty
+            continue  # the value has no text, like a flag
         for link in chain:
             if id(link) in own or mask.is_quoted_by(link):
                 _add_mask(link, mask, chain)
