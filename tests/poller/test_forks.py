@@ -307,3 +307,55 @@ def test_fork_does_not_wait_for_a_greenlet_because_it_continues_in_the_child():
 
     assert "exit code 0" in output
     assert "still running" not in output
+
+
+GEVENT_SCHEDULE_APP = """
+from gevent import monkey
+monkey.patch_all()
+import os, threading, time
+import heliograph
+from heliograph.poller import Poller
+
+started, forked, finished = threading.Event(), threading.Event(), threading.Event()
+calls, events = [], []
+
+def measure():
+    started.set()
+    forked.wait()
+    finished.set()
+    return {"waiting": 1}
+
+async def measure_async():
+    calls.append("async")
+
+heliograph.attach("test", "mill.queue", lambda *_: events.append("mill.queue"))
+poller = Poller(period=0.01)
+poller.add("mill.queue", measure, timeout=1000)
+poller.add("mill.sync", lambda: calls.append("sync"), timeout=1000)
+poller.add("mill.async", measure_async, timeout=1000)
+poller.start()
+started.wait()
+pid = os.fork()
+calls.clear()
+forked.set()
+finished.wait()
+if pid == 0:
+    time.sleep(0.2)  # many periods; a slow machine can't fail the test
+    print("child", calls, events, flush=True)
+else:
+    os.waitpid(pid, 0)
+    while not (events and {"sync", "async"} <= set(calls)):
+        time.sleep(0.01)
+    poller.stop()
+    print("parent continues")
+"""
+
+
+@pytest.mark.thorough
+def test_child_under_gevent_finishes_the_running_measurement_but_starts_and_emits_none():
+    pytest.importorskip("gevent")
+
+    output = run_python("-c", GEVENT_SCHEDULE_APP, PYTHONWARNINGS="ignore")
+
+    assert output.splitlines()[-2:] == ["child [] []", "parent continues"]
+    assert "Traceback" not in output

@@ -5,7 +5,8 @@ A run and a fork each announce themselves first, and then look for the other, so
 them notices a conflict. Both poll instead of sharing a lock, which would block an event loop.
 
 Threads are identified by their native IDs. Under gevent, all greenlets therefore count as the
-forking thread and are not waited for. They don't need to be, because they continue in the child.
+forking thread and are not waited for. A running function continues in the child, where it releases
+its locks. The poller's event loop ends, along with its coroutines, so no further run starts.
 """
 
 from __future__ import annotations

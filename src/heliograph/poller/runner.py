@@ -25,6 +25,7 @@ from heliograph import EMPTY, Event, Telemetry, default
 from heliograph._argument_checks import EventHandle, accepts_arguments, check_name, resolve_event
 from heliograph._core.policy import record
 from heliograph._core.spans import stacktrace
+from heliograph._util.forks.threads import BackgroundThread
 from heliograph.events import (
     POLLER_FAILURE,
     POLLER_MEASUREMENT,
@@ -266,7 +267,7 @@ class Poller:
         except RuntimeError:
             loop.close()
             raise
-        session.thread = threading.Thread(
+        session.thread = BackgroundThread(
             target=lambda: run_and_close(loop, self._serve(session), self._grace_s),
             name=THREAD_NAME,
             daemon=True,

@@ -11,6 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
+from heliograph._util.forks.threads import ForkExit, GeventSafeThread
 from heliograph.poller.fork_guard import GuardedRun
 from heliograph.poller.measurements import CallResult, Measurement, ResultFuture
 
@@ -131,7 +132,7 @@ class Session:
         context = contextvars.copy_context()
         name = f"{THREAD_NAME}:{measurement.name}"
         try:
-            threading.Thread(target=context.run, args=(work,), name=name, daemon=True).start()
+            GeventSafeThread(target=context.run, args=(work,), name=name, daemon=True).start()
         except RuntimeError as failure:  # the thread limit is reached
             run.end()
             measurement.busy.clear()
@@ -165,6 +166,8 @@ def run_and_close(
     try:
         try:
             loop.run_until_complete(main)
+        except ForkExit as fork:  # pragma: no cover - only raised in a forked child
+            fork.abandon_thread()  # the cleanup would use the parent's sockets
         finally:
             remaining = asyncio.all_tasks(loop)
             for task in remaining:

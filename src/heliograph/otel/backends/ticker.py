@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextvars import Context
 from typing import Final
 
-from heliograph.otel.process.gevent_support import BackgroundThread
+from heliograph._util.forks.threads import BackgroundThread
 
 _log: Final = logging.getLogger("heliograph.otel")
 _JOIN_TIMEOUT_S: Final = 0.05

@@ -9,6 +9,7 @@ from collections.abc import Callable
 from typing import Any, Final, Protocol
 
 from heliograph._util.forks.locks import hold_during_fork
+from heliograph._util.forks.threads import BackgroundThread
 from heliograph.otel.process.exits import ExitHooks
 from heliograph.otel.process.hooks import Hooks, process_hooks
 from heliograph.otel.process.shutdown import ShutdownPhase
@@ -98,7 +99,7 @@ class BridgeRegistry:
         if when == "killed soon":
             if not self._flushes_periodically:
                 self._flushes_periodically = True
-                threading.Thread(
+                BackgroundThread(
                     target=self._flush_until_killed, name="heliograph-otel-end", daemon=True
                 ).start()
             return

@@ -10,7 +10,6 @@ from __future__ import annotations
 import queue
 import sys
 import threading
-from contextlib import suppress
 from typing import Any, Final
 
 _GET_IDENT_AT_IMPORT: Final = threading.get_ident
@@ -22,15 +21,6 @@ def is_patched_late() -> bool:
     New threads are then greenlets, while existing threads and locks are still native.
     """
     return threading.get_ident is not _GET_IDENT_AT_IMPORT
-
-
-class BackgroundThread(threading.Thread):
-    """A thread that exits cleanly even if gevent has patched `threading` since it started."""
-
-    def _delete(self) -> None:
-        # Python unregisters a thread under `get_ident()`, which now returns a greenlet's ID.
-        with suppress(KeyError):
-            super()._delete()  # type: ignore[misc] # a private method
 
 
 def create_inbox() -> queue.SimpleQueue[Any]:

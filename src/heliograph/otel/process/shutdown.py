@@ -15,7 +15,8 @@ from contextlib import suppress
 from queue import SimpleQueue
 from typing import Final, Literal, TypeAlias
 
-from heliograph.otel.process.gevent_support import BackgroundThread, create_inbox
+from heliograph._util.forks.threads import BackgroundThread
+from heliograph.otel.process.gevent_support import create_inbox
 
 _log: Final = logging.getLogger("heliograph.otel")
 
