@@ -221,3 +221,16 @@ def test_record_from_a_socket_keeps_its_stack_trace(
 ) -> None:
     log.handle(logging.makeLogRecord({"name": "quay", "levelno": 40, "exc_text": "Traceback"}))
     assert exported[0].attributes["exception.stacktrace"] == "Traceback"
+
+
+@pytest.mark.parametrize(("level", "name"), [(logging.ERROR, "ERROR"), (25, "SUCCESS")])
+def test_severity_has_no_color_codes(
+    exported: list[Any], log: logging.Logger, level: int, name: str
+) -> None:
+    class ColoringHandler(logging.Handler):
+        def emit(self, record: logging.LogRecord) -> None:
+            record.levelname = f"\x1b[1;31m{record.levelname}\x1b[0m   "
+
+    log.addHandler(ColoringHandler())
+    log.handle(logging.makeLogRecord({"name": log.name, "levelno": level, "levelname": name}))
+    assert [record.severity_text for record in exported] == [name]
