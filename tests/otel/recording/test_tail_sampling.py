@@ -31,7 +31,7 @@ from opentelemetry.trace import (
 from heliograph.otel import TailSampling
 from heliograph.otel.recording import tail_sampling
 from tests.support.bakery import bakery_catalog
-from tests.support.exporting import exporting
+from tests.support.exporting import exporting, run_script
 from tests.support.scripted_collector import serve_otlp_http
 
 
@@ -345,6 +345,43 @@ def test_health_check_is_recognized_by_its_url_or_route(attributes, exported):
     ):
         get_current_span().set_attributes(attributes)
     assert len(received) == exported
+
+
+GRPC_CALLS = """
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from heliograph import otel
+
+checks = ["/grpc.health.v1.Health/Check"]
+otel.configure(auto_instrument=True, health_checks=checks, exit_timeout=60)
+import grpc
+
+def respond(request, context):
+    if request:
+        context.abort(grpc.StatusCode.NOT_FOUND, "unknown service")
+    return b""
+
+methods = dict.fromkeys(["Check", "List"], grpc.unary_unary_rpc_method_handler(respond))
+workers = ThreadPoolExecutor(1)
+service = grpc.method_handlers_generic_handler("grpc.health.v1.Health", methods)
+server = grpc.server(workers, [service])
+port = server.add_insecure_port("127.0.0.1:0")
+server.start()
+with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
+    for method, request in ("Check", b""), ("Check", b"unknown"), ("List", b""):
+        with suppress(grpc.RpcError):
+            channel.unary_unary(f"/grpc.health.v1.Health/{method}")(request)
+server.stop(None).wait()
+workers.shutdown()
+"""
+
+
+@pytest.mark.thorough
+def test_only_successful_calls_of_a_listed_grpc_method_are_omitted(collector):
+    run_script(GRPC_CALLS, export_to=collector, OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="grpc_client")
+
+    calls = [(span.name, span.attributes["rpc.grpc.status_code"]) for span in collector.spans]
+    assert calls == [("/grpc.health.v1.Health/Check", 5), ("/grpc.health.v1.Health/List", 0)]
 
 
 @pytest.mark.parametrize("caused_by_check", [True, False])
