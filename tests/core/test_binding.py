@@ -713,6 +713,47 @@ def test_new_scope_discards_the_fields_of_all_scopes_that_ended_elsewhere() -> N
     assert connection.run(heliograph.bound) == {}
 
 
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_new_scope_outlives_the_scope_in_which_it_started(is_nested: bool) -> None:
+    heliograph.bind(region="north")
+    if is_nested:
+        Scope()
+    receive = Scope()
+    heliograph.bind(partition=3)
+    message = Scope()
+    receive.end()
+
+    heliograph.bind(tenant="acme")
+    assert heliograph.bound() == {"region": "north", "tenant": "acme"}
+    message.end()
+    assert heliograph.bound() == {"region": "north"}
+
+
+def test_inner_scope_that_has_fields_is_left_with_the_outer_one() -> None:
+    outer = Scope()
+    inner = Scope()
+    heliograph.bind(tenant="acme")
+    outer.end()
+    heliograph.bind(region="north")
+    inner.end()
+
+    assert heliograph.bound() == {"region": "north"}
+
+
+def test_scopes_that_never_end_do_not_accumulate() -> None:
+    class AbandonedScope(Scope):
+        pass  # unlike its base, it supports weak references
+
+    abandoned: weakref.WeakSet[Scope] = weakref.WeakSet()
+    for _ in range(100):
+        request = Scope()
+        abandoned.add(AbandonedScope())
+        request.end()
+    gc.collect()
+
+    assert len(abandoned) < 20
+
+
 def test_metadata_that_is_not_a_mapping_gets_no_bound_fields() -> None:
     metadata: Any = object()
 

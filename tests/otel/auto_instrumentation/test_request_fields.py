@@ -162,3 +162,33 @@ def test_django_request_span_has_the_fields_bound_by_middleware(collector):
         assert spans[f"GET {each}"].attributes["guest"] == "acme"
     # A server is not to blame for what does not exist, whatever its framework raises.
     assert [spans[f"GET {each}"].status for each in ("missing", "broken")] == ["unset", "error"]
+
+
+# The spans of confluent-kafka's instrumentation: that of a message lasts until the next poll.
+POLLING = """
+import logging
+import heliograph
+from heliograph import otel
+from opentelemetry import trace
+
+otel.configure(auto_instrument=True, exit_timeout=60)
+tracer = trace.get_tracer("kafka")
+heliograph.bind(hotel="Blue")
+for number, guest in enumerate(["acme", None, "initech", None]):
+    with tracer.start_as_current_span("recv", kind=trace.SpanKind.CONSUMER):
+        message = tracer.start_span(f"message {number}", kind=trace.SpanKind.CONSUMER)
+    with trace.use_span(message, end_on_exit=True):
+        if guest:
+            heliograph.bind(guest=guest)
+        logging.warning(f"message {number}")
+"""
+
+
+@pytest.mark.thorough
+def test_polled_message_does_not_get_the_fields_of_an_earlier_one(collector):
+    run_script(POLLING, export_to=collector)
+
+    for items in by_name(collector):
+        attributes = [items[f"message {number}"].attributes for number in range(4)]
+        assert [fields.get("guest") for fields in attributes] == ["acme", None, "initech", None]
+        assert {fields["hotel"] for fields in attributes} == {"Blue"}
