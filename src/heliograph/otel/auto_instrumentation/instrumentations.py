@@ -24,6 +24,10 @@ from heliograph.otel.auto_instrumentation.broken_instrumentations import (
     suggest_fix,
 )
 from heliograph.otel.auto_instrumentation.cancelled_calls import end_spans_of_cancelled_calls
+from heliograph.otel.auto_instrumentation.early_clients import (
+    warn_of_early_kafka_clients,
+    warn_of_early_taskiq_brokers,
+)
 from heliograph.otel.auto_instrumentation.missing_instrumentations import (
     LIBRARIES,
     globals_of,
@@ -264,6 +268,10 @@ def _instrument(
         wrap_async_engines_on_import(instrumentor)
         engine = sys.modules["sqlalchemy.engine"].Engine
         options["engines"] = [instance for instance in existing if isinstance(instance, engine)]
+    elif name == "confluent_kafka":
+        warn_of_early_kafka_clients()
+    elif name == "taskiq":
+        warn_of_early_taskiq_brokers(existing)
     instrumentor.instrument(skip_dep_check=True, **options)
     if name == "sqlite3":
         with guarded("Tracing sqlite3's `Connection.execute`"):
@@ -312,9 +320,10 @@ def _disable_operation_spans(application: Any) -> None:
 
 
 def _find_existing_instances() -> list[Any]:
-    """Find the web applications and SQLAlchemy engines that were created before `configure`."""
+    """Find the web applications, engines and brokers that were created before `configure`."""
     kinds: set[type] = set()
-    for module, name in (*_APPLICATION_CLASSES.values(), ("sqlalchemy.engine", "Engine")):
+    others = (("sqlalchemy.engine", "Engine"), ("taskiq", "AsyncBroker"))
+    for module, name in (*_APPLICATION_CLASSES.values(), *others):
         if (kind := globals_of(sys.modules.get(module)).get(name)) is not None:
             kinds |= _with_subclasses(kind)
     if not kinds:
