@@ -105,6 +105,11 @@ def shut_down_and_wait(when: ShutdownPhase = "now") -> None:
     Shutdown(when).wait()
 
 
+def is_shutting_down() -> bool:
+    """Return whether a shutdown at process exit is in progress."""
+    return _state.latest is not None and not _state.latest.done.is_set()
+
+
 def stop_thread() -> None:
     """Stop the thread that `start_thread` started."""
     _state.thread = None
