@@ -88,7 +88,10 @@ class Counts(NamedTuple):
 
 
 def count_received(receiver: ScriptedCollector) -> Counts:
-    """Count what `receiver` has accepted from all of a shop's processes."""
+    """Count what `receiver` has accepted from all of a shop's processes.
+
+    It asserts that no item has arrived twice, so that a duplicate can't make up for a loss.
+    """
     # A process that shuts down slowly exports several times, so use the latest total of each.
     totals = {
         point.start_time_unix_nano: point.as_int
@@ -98,4 +101,6 @@ def count_received(receiver: ScriptedCollector) -> Counts:
     }
     spans = receiver.accepted("traces")
     logs = receiver.accepted("logs")
+    assert len({span.span_id for span in spans}) == len(spans)
+    assert len({log.SerializeToString() for log in logs}) == len(logs)
     return Counts(len(spans), len(logs), sum(totals.values()))

@@ -24,6 +24,7 @@ UNDER_LOAD = """
 import os, sys, threading
 import heliograph
 from heliograph import otel
+from opentelemetry.trace import get_current_span
 
 bridge = otel.configure(
     sys.argv[1], protocol=sys.argv[2], catalogs=["modboss", "heliograph"],
@@ -33,7 +34,7 @@ bridge = otel.configure(
 
 def read(schema):
     with heliograph.span("modboss.read", {"schema": schema, "names": ["a"]}):
-        pass
+        os.write(1, b"%016x\\n" % get_current_span().get_span_context().span_id)
 
 stop = threading.Event()
 
@@ -74,10 +75,10 @@ sys.exit(3 if failed or not health else 0)
 def test_children_forked_under_load_export_without_duplicates(
     options: str, receiver: ScriptedCollector
 ) -> None:
-    run_script(UNDER_LOAD, receiver.endpoint(), "http/protobuf", options)
+    emitted = run_script(UNDER_LOAD, receiver.endpoint(), "http/protobuf", options).stdout.split()
 
     spans = receiver.accepted("traces")
-    assert len({(span.trace_id, span.span_id) for span in spans}) == len(spans)
+    assert sorted(span.span_id.hex() for span in spans) == sorted(emitted)
     schemas = Counter(
         attribute.value.string_value
         for span in spans
@@ -105,7 +106,10 @@ def test_children_forked_under_load_export_without_duplicates(
 def test_child_exports_over_grpc() -> None:
     script = UNDER_LOAD.replace("range(8)", "range(1)").replace("range(4)", "range(1)")
     with serve_otlp_grpc() as receiver:
-        run_script(script, receiver.endpoint(), "grpc", "{}", GRPC_ENABLE_FORK_SUPPORT="1")
+        done = run_script(script, receiver.endpoint(), "grpc", "{}", GRPC_ENABLE_FORK_SUPPORT="1")
+
+    # A fork cancels a slow call of the parent, which then repeats it, so only compare the sets.
+    assert {span.span_id.hex() for span in receiver.accepted("traces")} == set(done.stdout.split())
 
 
 class TestResource:
