@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 from contextlib import suppress
 from enum import Enum
+from pathlib import PurePosixPath
 from typing import NamedTuple
 from urllib.parse import urlparse, urlsplit
 
@@ -94,6 +95,8 @@ UNCHANGED = [
 ]
 REDACTED = {
     BROKER: REDACTED_BROKER,
+    "postgres://ann:2024#hunter2@db/shop": "postgres://***@db/shop",
+    "mssql:///?odbc_connect=UID%3Dsa%3BPWD%3Dhunter2": "mssql:///?odbc_connect=UID%3Dsa%3BPWD%3D***",
     "redis://:hunter2@cache": "redis://***@cache",
     "smtp://ann@corp:p@ss#w?rd@mail:587": "smtp://***@mail:587",
     "mongodb://ann:1234@a:27017,b:27017/shop": "mongodb://***@a:27017,b:27017/shop",
@@ -142,13 +145,30 @@ class Broker(Enum):
     ids=["urlsplit", "urlparse", "urllib3", "SQLAlchemy", "enum", "repr"],
 )
 def test_url_object_keeps_its_host_but_no_secret(send, application, url):
-    with send(mirrors=[url], settings=url):
+    with send(broker=url, mirrors=[url], settings=url):
         pass
 
+    assert "hunter2" not in last_span(application).name
     attributes = last_span(application).attributes
     assert REDACTED_BROKER in attributes["depot.mirrors"][0]
     assert REDACTED_BROKER in attributes["depot.settings"]
     assert "hunter2" not in str(attributes)
+
+
+def test_path_in_a_string_field_is_unchanged(send, application):
+    path = PurePosixPath("/data/verified/2024-01-01T00:00:00_batch.parquet")
+    with send(broker=path):
+        pass
+
+    assert last_span(application).attributes["depot.broker"] == str(path)
+
+
+@pytest.mark.security
+def test_url_in_the_reason_of_a_result_is_redacted(send, application):
+    with send() as span:
+        span.metadata["result"] = Error(f"can't reach {BROKER}")
+
+    assert last_span(application).status.description == f"can't reach {REDACTED_BROKER}"
 
 
 def test_named_tuple_that_is_no_url_stays_a_list(send, application):
@@ -238,6 +258,15 @@ def test_key_that_all_events_of_a_span_carry_is_reported_once(collector, caplog)
             app.flush()
 
     assert caplog.text.count("metadata.tenant") == 1
+
+
+def test_field_of_the_stop_event_may_be_passed_at_the_start(collector, caplog):
+    catalog = DEPOT.replace('["result?"]', "[depot_reason]")
+    with exporting(collector, catalog) as app, app.telemetry.span("depot.send", {"reason": "due"}):
+        pass
+
+    assert collector.span("send").attributes == {"depot.reason": "due"}
+    assert caplog.messages == []
 
 
 def test_measurement_that_first_occurs_later_is_reported(collector, caplog):

@@ -878,9 +878,50 @@ def test_attributes_that_are_set_for_one_exception_read_a_bound_value_once(app, 
                     get_current_span().set_attribute(key, value)
         return len(reads)
 
-    assert count_reads(8) == count_reads(1) == 2  # a message may quote its `repr` or its `str`
+    assert count_reads(8) == count_reads(1) == 1
     app.flush()
     assert PATIENT not in str(collector.batches)
+
+
+def test_record_without_an_exception_reads_no_object_of_the_open_span(app):
+    reads = []
+    with app.telemetry.span("clinic.lookup", {"patient": LazyPatient(lambda: reads.append(1))}):
+        try:
+            raise KeyError(PATIENT)
+        except KeyError as error:
+            sensitive_values.sensitive_texts(None)
+            reads_without_exception = len(reads)
+            message = message_of(error)
+
+    assert (reads_without_exception, len(reads), message) == (0, 1, "'***'")
+
+
+@pytest.mark.security
+def test_value_that_changes_after_the_exception_was_logged_is_masked(app, collector):
+    form = {"name": "Ada Lovelace"}
+    with suppress(KeyError), app.telemetry.span("clinic.lookup", {"patient": form}):
+        error = KeyError("email")
+        message_of(error)
+        form["email"] = PATIENT
+        error.add_note(str(form))
+        raise error
+    app.flush()
+
+    assert PATIENT not in str(collector.batches)
+
+
+@pytest.mark.parametrize(
+    "patient", [2, [n / 7 for n in range(2000)]], ids=["short", "too many items"]
+)
+def test_shared_context_that_may_quote_a_value_does_not_mask_later_failures(app, patient):
+    errors = [ValueError("first"), ValueError("2 items are out of stock")]
+    for error in errors:
+        error.__context__ = errors[0].__context__ or OSError(2, "No such file")
+
+    fail(app.telemetry, errors[0], patient)
+
+    assert message_of(errors[0].__context__) == "***"
+    assert message_of(errors[1]) == "2 items are out of stock"
 
 
 def test_changed_value_is_read_again_for_the_next_exception(app):
@@ -919,7 +960,7 @@ with heliograph.bind({name}=LazyUser(), tenant="north"):
     run_script(SCRIPT + script, export_to=collector)
 
     queries = [span.name for span in collector.spans]
-    assert queries.count("load user") == (1 if name == "user" else 2)  # for `repr` and `str`
+    assert sorted(queries) == ["insert", "load user", "update"]
     assert {span.attributes["tenant"] for span in collector.spans} == {"north"}
     assert collector.span("update").attributes.get(name) == (PATIENT if name == "user" else None)
 
@@ -946,7 +987,7 @@ except RuntimeError:
 
 
 @pytest.mark.security
-@pytest.mark.parametrize("patient", [PATIENT, REPORT], ids=["short", "long"])
+@pytest.mark.parametrize("patient", [PATIENT, "Zq", REPORT], ids=["kept", "short", "long"])
 def test_context_that_quotes_the_value_is_masked_on_its_own(app, patient):
     error = RuntimeError("lookup failed")
     error.__context__ = ValueError(patient)

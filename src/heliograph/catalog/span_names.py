@@ -9,7 +9,7 @@ from enum import Enum
 from typing import Any, Final
 
 from heliograph.catalog.model import STANDARD_METADATA, FieldSpec, SpanSpec
-from heliograph.catalog.url_redaction import redact_declared
+from heliograph.catalog.url_redaction import redact_declared, url_of
 
 _PLACEHOLDER: Final = re.compile(r"\{(\w+)\}")
 _TYPES: Final = frozenset({"string", "int", "bool"})
@@ -81,7 +81,7 @@ def build_name_renderer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | 
             try:
                 if isinstance(field_value, Enum):
                     field_value = field_value.value
-                return "" if field_value is None else redact_declared(str(field_value))
+                return "" if field_value is None else redact_declared(str(url_of(field_value)))
             except Exception:  # noqa: BLE001 - the value's methods can raise anything
                 return ""
 

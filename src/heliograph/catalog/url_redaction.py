@@ -53,13 +53,15 @@ _WORD_BOUNDARY: t.Final = r"[^A-Za-z]+|(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-
 _USERINFO: t.Final = r'://(?:[^/\s"?#:]*:[^/\s"]*|[^/\s"?#]+)@'
 # Only `://user:password@`, since the user of `ssh://git@host` is no secret. A port
 # before a query isn't a password, and neither is a tag before an image's digest.
-_LOGIN: t.Final = r'://[^/\s"?#:\[]*:(?!\d+[?#;])[^/\s"]*@(?!sha\d{3}:)'
+_LOGIN: t.Final = (
+    r'://[^/\s"?#:\[]*:(?!\d+[?#;][^/\s@=]*=)[^/\s"]*@(?!sha\d{3}:)'
+)
 # A URL from its `://` on. In JSON, it ends before a quote that may be escaped.
 _URL_IN_TEXT: t.Final = r'://(?:[^\s"\\]|\\[^\s"])+'
 # `?name=` or `&name=`, even in a percent-encoded URL such as the value of `?next=`.
 # The name ends at any delimiter. It has spaces if a server has decoded the query.
-NAME_START: t.Final = r"(?:[?&;#]|%(?:25)?(?:3[Ff]|26))"
-NAME_CHARACTER: t.Final = r"(?:[^?&;#=%]|%(?!(?:25)?(?:3[DFdf]|26)))"
+NAME_START: t.Final = r"(?:[?&;#]|%(?:25)?(?:3[BFbf]|26))"
+NAME_CHARACTER: t.Final = r"(?:[^?&;#=%]|%(?!(?:25)?(?:3[BDFbdf]|26)))"
 NAME_END: t.Final = r"(?:=|%(?:25)?3[Dd])"
 _PARAMETER_NAME: t.Final = rf"{NAME_START}({NAME_CHARACTER}{{0,768}}){NAME_END}"
 _PARAMETER_VALUE: t.Final = r"[^&]+"

@@ -62,9 +62,10 @@ class DeclaredKeys:
             return
         problem = problem_of(value, " or ".join(map(str, field.values)) or field.type)
         if field.name in STANDARD_METADATA:
+            place = " under `stop`" if self._event.span else ""
             problem += (
                 f" (the standard field {field.name!r} describes an exception, so declare and list "
                 f"`{self._event.catalog}_{field.name}: {{type: string, key: {field.key}, "
-                "brief: ...}` instead)"
+                f"brief: ...}}`{place} instead)"
             )
         self._omitted.note(f"{self._event.name} metadata.{field.key}", problem)

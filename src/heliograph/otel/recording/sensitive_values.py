@@ -4,7 +4,7 @@
 When an exception fails an operation or is logged, a `Mask` for each sensitive value of the event,
 the open spans and the bound fields is remembered with it, because it propagates to outer spans and
 is logged after those values are gone. Its causes and members get the masks too, whereas an
-exception that was merely being handled only gets those of the values that it quotes. They are in a
+exception that was merely being handled only gets the texts that its message quotes. They are in a
 table of the process's latest 10,000 exceptions, which are neither modified nor kept alive. Besides,
 each thread or task keeps the values that it read last, so that it reads them once per exception.
 """
@@ -30,6 +30,7 @@ from heliograph.otel.recording.value_masks import MAX_CHARACTERS, Mask, create_m
 _MAX_EXCEPTIONS: Final = 10_000
 _MAX_LONG_VALUES: Final = 16  # of one exception; beyond that, all lines are masked
 _MAX_LOGGED_DEPTH: Final = 3  # reaches into a list of pairs in a record's arguments
+_PLAIN_TYPES: Final = INERT_TYPES | {dict, list, tuple, set}
 _EVERY_LINE: Final = Mask(key=0, clean_lines=frozenset())
 
 
@@ -67,8 +68,9 @@ def remember_values(
     values += [metadata.get(key) for key in policy.hidden_metadata(event)]
     values += _sensitive_bound_values()
     raised = [failure.reason if type(failure) is Error else failure]
-    if values and (chain := _chain_of(raised)) and (masks := _read_masks(values, chain)):
-        _remember(masks, raised, chain)
+    if values and (chain := _chain_of(raised)):
+        _last_reading.set(None)  # a value may have changed since the exception was logged
+        _remember(_read_masks(values, chain), raised, chain)
 
 
 def sensitive_texts(*exceptions: object) -> Sequence[str]:
@@ -76,7 +78,11 @@ def sensitive_texts(*exceptions: object) -> Sequence[str]:
 
     That covers the given exceptions, of which any may be None, and the one being handled.
     """
-    values = sensitive_values_of_open_spans() + _sensitive_bound_values()
+    values = sensitive_values_of_open_spans()
+    if values and all(exception is None for exception in exceptions):
+        # Reading an object can run a query, which a record without an exception shouldn't cause.
+        values = [value for value in values if type(value) in _PLAIN_TYPES]
+    values += _sensitive_bound_values()
     if not (values or _remembered) or not (chain := _chain_of([*exceptions, sys.exception()])):
         return ()
     masks = _read_masks(values, chain)
@@ -156,14 +162,13 @@ def _remember(
     # may be shared by all failures of a program that runs in an `except` block, and would fill up.
     own = set(map(id, _chain_of(raised, contexts=False)))
     for mask in masks:
-        if not mask.texts and mask.clean_lines is None:
-            continue  # the value has no text, like a flag
         for link in chain:
-            if id(link) in own or mask.is_quoted_by(link):
-                _add_mask(link, mask, chain)
+            _add_mask(link, mask if id(link) in own else mask.limited_to(link), chain)
 
 
 def _add_mask(exception: BaseException, mask: Mask, chain: Sequence[BaseException]) -> None:
+    if not mask.texts and mask.clean_lines is None:
+        return  # there is nothing to mask
     identity = identity_of(exception)
     masks = _remembered.setdefault(id(identity), _Entry(identity, {})).masks
     if len(_remembered) > _MAX_EXCEPTIONS:

@@ -46,12 +46,11 @@ class Mask(NamedTuple):
         """Return the mask that this value would have if it were too long to keep."""
         return Mask(self.key, clean_lines=_hash_clean_lines(exceptions, self.texts, self.texts))
 
-    def is_quoted_by(self, exception: BaseException) -> bool:
-        """Return whether an exception's own message may contain the value."""
-        lines = _message_lines([exception])
-        if self.clean_lines is not None:
-            return not self.clean_lines.issuperset(map(hash, lines))
-        return any(text in line for line in lines for text in self.texts)
+    def limited_to(self, exception: BaseException) -> Mask:
+        """Return a mask for only those texts that this one replaces in an exception's message."""
+        message = "\n".join(_message_lines([exception]))
+        quoted = frozenset(text for text in texts_to_mask([self], [exception]) if text in message)
+        return Mask(hash(quoted), sum(map(len, quoted)), frozenset(_forms_of(quoted)))
 
 
 def create_mask(value: object, exceptions: Sequence[BaseException]) -> Mask:
@@ -113,7 +112,10 @@ def _texts_of(value: object) -> Iterator[str]:
             if isinstance(simplified, dict | list):
                 yield from _long_items(simplified)
             else:
-                yield from (str(simplified), str(value))
+                yield str(simplified)
+                # Otherwise, `str` only calls `repr` again, which may run a query.
+                if isinstance(value, int) or type(value).__str__ is not object.__str__:
+                    yield str(value)
 
 
 def _long_items(value: object) -> Iterator[str]:
