@@ -388,6 +388,21 @@ def test_exception_is_neither_changed_nor_kept_alive(app):
     assert reference() is None
 
 
+def test_exception_in_a_sensitive_result_is_not_kept_alive(collector):
+    class DeclinedError(Exception):
+        pass
+
+    error = DeclinedError("no funds")
+    reference = weakref.ref(error)
+    catalog = CLINIC.replace("brief: Outcome", "brief: Outcome, sensitivity: sensitive")
+    with exporting(collector, catalog) as app, app.telemetry.span("clinic.lookup") as lookup:
+        lookup.metadata["result"] = Error(error)
+    del error, lookup
+    gc.collect()
+
+    assert reference() is None
+
+
 def test_later_exceptions_do_not_inherit_the_values(app):
     for _ in range(20):  # they reuse each other's addresses
         fail(app.telemetry, KeyError(PATIENT))

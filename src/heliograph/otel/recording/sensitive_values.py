@@ -71,6 +71,7 @@ def remember_values(
     if values and (chain := _chain_of(raised)):
         _last_reading.set(None)  # a value may have changed since the exception was logged
         _remember(_read_masks(values, chain), raised, chain)
+        _last_reading.set(None)  # a value may refer to the exception, and so to its frames
 
 
 def sensitive_texts(*exceptions: object) -> Sequence[str]:
