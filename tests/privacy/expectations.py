@@ -139,6 +139,14 @@ ACCEPTED = [
         lambda run: run.catalog == "loaded",
     ),
     Accepted(
+        "event: password in a URL without *",
+        "OTLP logs|console exporter|disk buffer",
+        "`LogLine`'s line for an undeclared event is exported unchanged, like any log message.",
+        lambda run: (
+            run.catalog == "loaded" and not run.has_own_providers and run.lacks != "processors"
+        ),
+    ),
+    Accepted(
         "processor: * of an event's *",
         "OTLP logs|console exporter|disk buffer|page",
         "`LogLine`'s line for an undeclared event is exported like any other `logging` record."

@@ -165,10 +165,10 @@ def url_of(value: object) -> t.Any:
 
     The items of `urllib`'s, urllib3's and SQLAlchemy's URLs include the password.
     """
-    if type(value) is tuple or not issubclass(type(value), tuple):
+    if tuple not in type(value).__mro__[1:]:
         return value
-    text = value.geturl() if hasattr(value, "geturl") else str(value)
-    return text if re.match(r"[\w+.-]+://", str(text)) else value
+    text = str(getattr(value, "geturl", value.__str__)())
+    return text if re.match(r"[\w+.-]+://", text) else value
 
 
 @lru_cache(4096)
