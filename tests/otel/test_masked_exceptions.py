@@ -822,6 +822,11 @@ def test_inner_span_masks_the_values_of_the_spans_that_enclose_it(app, collector
     assert collector.span("clinic.visit").status_message == "KeyError: '*** ***'"
 
 
+def test_span_with_explicit_timestamps_masks_its_values_while_it_is_open(app):
+    with app.telemetry.span("clinic.lookup", {"patient": PATIENT}).at(10**18):
+        assert message_of(ValueError(PATIENT)) == "***"
+
+
 def test_span_masks_nothing_in_another_thread_or_after_ending_there(app):
     lookup = app.telemetry.span("clinic.lookup", {"patient": PATIENT}).__enter__()
     with ThreadPoolExecutor(1) as pool:

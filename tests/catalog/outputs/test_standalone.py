@@ -14,6 +14,7 @@ from heliograph.catalog.loading.loader import load_text
 from heliograph.catalog.loading.module_data import load_module_data
 from heliograph.catalog.new import starter
 from heliograph.catalog.outputs import standalone
+from heliograph.catalog.outputs.standalone_plan import build_plan
 from tests.support.processes import REPOSITORY, run_process
 
 EVERYTHING = (REPOSITORY / "tests/data/everything.yaml").read_text("utf-8")
@@ -236,8 +237,9 @@ def test_event_constants_do_not_collide_with_the_url_redaction() -> None:
     exec(standalone.render(load_text(catalog)), module)
 
     assert module["REDACTED"].name == "shop.redacted"
-    rules = module["_PLAN"].load_url_rules()
-    assert rules.redact_attributes({"url.full": "/?token=x"}) == {"url.full": "/?token=***"}
+    for plan in module["_PLAN"], build_plan(load_text(catalog)):
+        redact = plan.load_url_rules().redact_attributes
+        assert redact({"url.full": "/?token=x"}) == {"url.full": "/?token=***"}
 
 
 def test_module_uses_no_threads_frames_or_provider_variables(project: Path) -> None:
