@@ -219,7 +219,7 @@ def measure(options):
     is_measuring.set()
     try:
         has_forked.wait()
-    except BaseException:
+    except BaseException:  # an application that swallows the exception that ends its thread
         pass
     return []
 

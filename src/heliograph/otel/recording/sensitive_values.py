@@ -161,10 +161,10 @@ def _remember(
     """Add masks to the raised exceptions, and to those others of their chain that need them."""
     # Members need their own, because `except*` moves them to a new group. In contrast, a context
     # may be shared by all failures of a program that runs in an `except` block, and would fill up.
-    own = set(map(id, _chain_of(raised, contexts=False)))
+    raised_ids = set(map(id, _chain_of(raised, contexts=False)))
     for mask in masks:
         for link in chain:
-            _add_mask(link, mask if id(link) in own else mask.limited_to(link), chain)
+            _add_mask(link, mask if id(link) in raised_ids else mask.limited_to(link), chain)
 
 
 def _add_mask(exception: BaseException, mask: Mask, chain: Sequence[BaseException]) -> None:
