@@ -209,7 +209,12 @@ def test_pickle_contains_a_catalog_once():
 @pytest.mark.parametrize("sent", ["model.saved", "audit.logged"])
 @pytest.mark.parametrize(
     "reference",
-    [{"event": "model.fit"}, {"event": ["model.fit.stop"]}, {"ended_by": "model.saved"}],
+    [
+        {"event": "model.fit"},
+        {"event": ["model.fit.stop"]},
+        {"ended_by": "model.saved"},
+        {"expired_by": "model.saved"},
+    ],
 )
 def test_handle_brings_the_catalogs_that_a_metric_connects_to_its_own(sent, reference):
     declare_model()

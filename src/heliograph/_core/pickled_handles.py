@@ -123,7 +123,7 @@ _declarations: Final = lru_cache(1)(_Declarations)
 def _measures(catalog: _Catalog, other: _Catalog) -> bool:
     """Return whether a metric of `catalog` uses an event or a span of `other`."""
     for metric in catalog["metrics"].values():
-        for key in "event", "ended_by":
+        for key in "event", "ended_by", "expired_by":
             names = metric.get(key, ())
             for name in [names] if isinstance(names, str) else names:
                 if name in other["spans"] or declares(other, name):

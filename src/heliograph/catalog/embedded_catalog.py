@@ -68,6 +68,9 @@ _ENTRY_KEYS: Final = {
 _CATALOG_KEYS: Final = {"catalog", "version", "brief", "schema_url", "stability", *_ENTRY_KEYS}
 _ALERT_KEYS: Final = {"above", "below", "quantile", "over", "for", "severity", "summary"}
 
+# The keys that were added after 0.5.0, with their sections, oldest first.
+_LATER_KEYS: Final = (("spans", "schedule"), ("metrics", "expired_by"))
+
 
 def serialize_embedded(document: Document, *, typed: bool = False) -> Values:
     """Return the argument that a typed or standalone module passes to `heliograph.declare`."""
@@ -75,21 +78,21 @@ def serialize_embedded(document: Document, *, typed: bool = False) -> Values:
     policy = declarations_of(document, compact=True)
     if typed:
         policy |= {**unexported_fields_of(document), "typed": True}
-    if schedules := _pop_schedules(values):
-        policy[LATER_EXTENSIONS] = [schedules]
+    if later_extensions := _pop_later_extensions(values):
+        policy[LATER_EXTENSIONS] = later_extensions
     if extensions := pop_extensions(values):
         policy[EXTENSIONS] = extensions
     return {**values, "policy": policy}
 
 
-def _pop_schedules(values: Values) -> Values:
-    """Remove the keys that heliograph 0.5.0 would reject from a catalog, and return them."""
-    spans = {
-        name: {"schedule": span.pop("schedule")}
-        for name, span in values["spans"].items()
-        if "schedule" in span
-    }
-    return {"spans": spans} if spans else {}
+def _pop_later_extensions(values: Values) -> list[Values]:
+    """Remove the keys that heliograph 0.5.0 would reject, and return them by release."""
+    extensions = []
+    for section, key in _LATER_KEYS:
+        entries = values[section].items()
+        if popped := {name: {key: entry.pop(key)} for name, entry in entries if key in entry}:
+            extensions.append({section: popped})
+    return extensions
 
 
 def pop_extensions(values: Values) -> Values:

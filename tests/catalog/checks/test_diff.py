@@ -406,14 +406,15 @@ def test_removed_span_is_reported_once() -> None:
     assert paths == ["metrics.shop.payment.duration", "spans.shop.payment"]
 
 
-def test_adding_ended_by_is_additive() -> None:
+@pytest.mark.parametrize(("key", "verb"), [("ended_by", "remove"), ("expired_by", "expire")])
+def test_adding_an_event_that_removes_series_is_additive(key: str, verb: str) -> None:
     last = SHOP.replace(AMOUNT, f"{AMOUNT.replace('sum', 'last_value')}, tags: [method]")
-    ended = last.replace("tags: [method]", "tags: [method], ended_by: shop.payment.stop")
+    ended = last.replace("tags: [method]", f"tags: [method], {key}: shop.payment.stop")
 
     [change] = diff(document(last), document(ended)).changes
 
     assert (change.impact, change.path) == ("additive", "metrics.shop.order.amount")
-    assert change.reason == "different events remove its series"
+    assert change.reason == f"different events {verb} its series"
 
 
 @pytest.mark.medium

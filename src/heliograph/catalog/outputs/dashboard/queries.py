@@ -157,6 +157,15 @@ class Queries:
         series = self.any_series(metrics, by)
         return f"group by ({', '.join(by)}) (last_over_time({series}[{window}]))"
 
+    def unexpired_subjects(self) -> str | None:
+        """Return a query that is 1 for each current subject, or None if subjects don't expire."""
+        metrics = self.subject_metrics
+        if not all(metric.expired_by for metric in metrics):
+            return None
+        # Under `instrument` and with multiprocess metrics, only the gauges expire.
+        gauges = [metric for metric in metrics if metric.instrument == "last_value"]
+        return self.reporting(gauges or metrics, self.row_labels)
+
     def counting(self, metrics: Sequence[MetricSpec], by: Sequence[str]) -> str:
         """Return a query that is 1 for each group in which one of the counters recently changed."""
         series = self.any_series(metrics, by)

@@ -111,9 +111,13 @@ def build_subjects(queries: Queries, scores: Sequence[str]) -> Json:
             "unit": column.unit,
             "noValue": "-",
         }
+    value_queries = [column.query for column in values]
+    if current := queries.unexpired_subjects():  # any column's result would add a row
+        row = ", ".join(queries.row_labels)
+        value_queries = [f"({query}) and on ({row}) {current}" for query in value_queries]
     table = _build_table(
         [_label_rows(score, subject) for score in scores],
-        [_label_rows(column.query, subject) for column in values],
+        [_label_rows(query, subject) for query in value_queries],
         columns,
     )
     return {
