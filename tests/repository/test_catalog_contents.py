@@ -96,7 +96,7 @@ def test_every_alert_has_a_summary(name: str) -> None:
 def test_every_event_has_a_metric_or_is_logged(name: str) -> None:
     [document] = load(name).documents
     metrics = document.metrics.values()
-    measured = {event for metric in metrics for event in (*metric.events, *metric.ended_by)}
+    measured = {event for metric in metrics for event in (*metric.events, *metric.removed_by)}
     silent = [
         event.name
         for event in document.events.values()

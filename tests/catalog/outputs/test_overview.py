@@ -218,6 +218,32 @@ def test_subjects_with_the_same_name_have_a_row_per_service(store):
     }
 
 
+def test_peer_table_omits_expired_peers_but_not_those_of_a_silent_service(store):
+    def series(name, peer, last_minute, job="east"):
+        labels = {"__name__": name, "job": job, "partisan_node_name": "hub"}
+        return labels | {"partisan_peer_name": peer}, dict.fromkeys(range(last_minute + 1), 0)
+
+    gauge = "partisan_membership_peer_unreachable"
+    counter = "partisan_membership_peer_losses_total"
+    store.write(
+        [
+            series(gauge, "current", 30),
+            series(gauge, "expired", 27),
+            series(counter, "expired", 27),
+            series(gauge, "only-gauges-expired", 20),
+            series(counter, "only-gauges-expired", 30),
+            series(gauge, "unobserved", 20, job="silent"),
+        ]
+    )
+
+    rows = show(store, tables(load("partisan").documents[0])[1])
+
+    assert {row.cells["Peer"]: row.state for row in rows} == {
+        "current": "OK",
+        "unobserved": "No data",
+    }
+
+
 def test_subject_has_the_worst_state_of_its_checks(store):
     store.write([heat("1", hot_from=28), runs("1", error_type="OSError")])
 

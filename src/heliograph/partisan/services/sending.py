@@ -158,7 +158,10 @@ class Sender:
         self, node: str, to: Term, message: Term, channel: str | None, seconds: float
     ) -> Term:
         with REQUEST(node=str(self._name), peer=str(node), target=_target_name(_wire_target(to))):
-            return await self._request(node, to, message, channel, seconds)
+            try:
+                return await self._request(node, to, message, channel, seconds)
+            finally:
+                self._messaging.reporter.mentioned_peers.add(str(node))
 
     async def _request(
         self, node: str, to: Term, message: Term, channel: str | None, seconds: float
