@@ -5,11 +5,12 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import replace
+from datetime import timedelta
 
 import anyio
 import pytest
 
-from heliograph.partisan import Channel, ClientServer, UnknownNodeError
+from heliograph.partisan import Channel, ClientServer, ProtocolConfig, UnknownNodeError
 from heliograph.partisan.discovery import DiscoveryConfig, FileSource
 from heliograph.partisan.faults import Fault, Faults
 from heliograph.partisan.protocol import DeliveryConfig
@@ -267,6 +268,25 @@ async def test_forget_after_does_not_cancel_a_waiting_join():
             await nodes.restart(seed)
 
         assert seed.name in member_states(a)
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(("deploy_interval_s", "expires"), [(50, False), (90, True)])
+@virtual_time
+async def test_forget_after_only_expires_a_member_between_deploys(deploy_interval_s, expires):
+    protocol = ProtocolConfig(forget_after=timedelta(seconds=60))
+    async with cluster("dead", "web-0", protocol=protocol) as nodes:
+        dead, web = nodes
+        await nodes.crash(dead)
+
+        for number in range(1, 4):
+            await anyio.sleep(deploy_interval_s)
+            replacement = await nodes.start(f"web-{number}", join=web)
+            await web.leave()
+            await nodes.stop(web)
+            web = replacement
+
+        assert (dead.name not in member_states(web)) == expires
 
 
 @pytest.mark.medium
