@@ -173,10 +173,43 @@ def test_series_leaves_the_scrape_while_deltas_are_exported(
         sell("south")
         aggregate.collect("delta")
         retire("north")
+        retire("")  # only matches the series without a till
 
     scraped = aggregate.collect(looking=True)
     assert collected_names(scraped, "north") == set()
     assert collected_names(scraped, "south") == {*TOTALS, GAUGE}
+
+
+def test_count_of_open_spans_only_expires_at_zero(telemetry, retire):
+    text = CATALOG.replace(
+        "metrics:",
+        """spans: {shop.checkout: {brief: A checkout, metadata: [till]}}
+metrics:
+  shop.open: {brief: Open checkouts, instrument: sum, event: shop.checkout, tags: [till],
+              measurement: under_way, expired_by: shop.retired}""",
+    )
+    definitions = metrics.from_catalog(Catalog([load_text(text)]))
+    with metrics.Aggregate(definitions, telemetry=telemetry) as aggregate:
+        with telemetry.span("shop.checkout", {"till": "north"}):
+            retire("north")
+        [metric] = aggregate.collect()
+        assert [point.value for point in metric.points] == [0]
+
+        retire("north")
+        assert aggregate.collect() == ()
+
+
+def test_total_of_a_remote_source_neither_expires_nor_is_doubled(catalog, telemetry, sell, retire):
+    sales = metrics.from_catalog(catalog)[0]
+    with metrics.Aggregate([sales], telemetry=telemetry) as aggregate:
+        aggregate.retain_final_totals()
+        feed = aggregate.feed(sales, "shop@127.0.0.1")
+        feed.add("shop.sold", {"till": "north"}, [1])
+        sell("north")
+        retire("north")
+
+    assert aggregate.ended() == ()
+    assert collected_names(aggregate.collect(), "north") == {sales.name}
 
 
 def test_clear_discards_the_final_totals(catalog, telemetry, sell, retire):

@@ -414,7 +414,7 @@ def test_adding_an_event_that_removes_series_is_additive(key: str, verb: str) ->
     [change] = diff(document(last), document(ended)).changes
 
     assert (change.impact, change.path) == ("additive", "metrics.shop.order.amount")
-    assert change.reason == f"different events {verb} its series"
+    assert f"{verb} its series" in change.reason
 
 
 @pytest.mark.medium

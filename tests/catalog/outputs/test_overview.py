@@ -233,6 +233,7 @@ def test_peer_table_omits_expired_peers_but_not_those_of_a_silent_service(store)
             series(gauge, "only-gauges-expired", 20),
             series(counter, "only-gauges-expired", 30),
             series(gauge, "unobserved", 20, job="silent"),
+            (series(counter, "only-counting", 30)[0], {29: 1, 30: 1}),
         ]
     )
 
@@ -240,6 +241,7 @@ def test_peer_table_omits_expired_peers_but_not_those_of_a_silent_service(store)
 
     assert {row.cells["Peer"]: row.state for row in rows} == {
         "current": "OK",
+        "only-counting": "OK",
         "unobserved": "No data",
     }
 

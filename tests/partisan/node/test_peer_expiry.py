@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import itertools
 from contextlib import suppress
 
 import anyio
@@ -100,6 +101,7 @@ async def test_neighbor_that_leaves_an_overlay_expires(managers, aggregate):
         a = await nodes.start("a", manager=managers[0])
         b = await nodes.start("b", manager=managers[1], join=a)
         await wait_until_connected(nodes)
+        await b.broadcast("news", 1)
         await use_every_service(a, b)
         await b.leave()
         await nodes.stop(b)
@@ -127,6 +129,39 @@ async def test_peer_that_is_down_keeps_its_series(managers, aggregate):
 
         assert metrics_about(aggregate, a, b.name) == before
         assert series(aggregate, UNREACHABLE)[a.name, b.name] == 1
+
+
+@virtual_time
+async def test_crashed_neighbor_expires_although_the_overlay_keeps_dialing_it(aggregate):
+    async with cluster("a", "b", "c", manager=HyParView(), **DEFAULTS) as nodes:
+        a, _, c = nodes
+        await nodes.crash(c)
+        await anyio.sleep(RETENTION_S + REPORTS_S)
+
+        with capture("partisan.socket.connect") as events:
+            await anyio.sleep(RETENTION_S)
+        assert c.name in [event.metadata["peer"] for event in events]
+        assert metrics_about(aggregate, a, c.name) == {}
+
+
+@virtual_time
+async def test_tree_of_a_root_that_isnt_a_neighbor_is_reported_while_it_broadcasts(aggregate):
+    async with Cluster(**DEFAULTS) as nodes:
+        servers = [await nodes.start(name, manager=ClientServer("server")) for name in "st"]
+        a, b = [await nodes.start(name, manager=ClientServer("client")) for name in "ab"]
+        for client, server in itertools.product([a, b], servers):
+            await client.sync_join(server.name, server.listen_addrs)
+        for _ in range(4):
+            await b.broadcast("news", 1)
+            await anyio.sleep(RETENTION_S / 2)
+        observers = [node for node in (a, *servers) if metrics_about(aggregate, node, b.name)]
+        assert "partisan.broadcast.eager.count" in metrics_about(aggregate, a, b.name)
+
+        await b.leave()
+        await nodes.stop(b)
+        await anyio.sleep(2 * RETENTION_S + REPORTS_S)
+
+        assert [metrics_about(aggregate, node, b.name) for node in observers] == [{}] * 3
 
 
 @virtual_time

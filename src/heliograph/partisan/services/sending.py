@@ -161,7 +161,7 @@ class Sender:
             try:
                 return await self._request(node, to, message, channel, seconds)
             finally:
-                self._messaging.reporter.mentioned_peers.add(str(node))
+                self._messaging.reporter.peer_expiry.note(node)
 
     async def _request(
         self, node: str, to: Term, message: Term, channel: str | None, seconds: float

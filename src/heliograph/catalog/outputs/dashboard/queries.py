@@ -162,9 +162,13 @@ class Queries:
         metrics = self.subject_metrics
         if not all(metric.expired_by for metric in metrics):
             return None
-        # Under `instrument` and with multiprocess metrics, only the gauges expire.
         gauges = [metric for metric in metrics if metric.instrument == "last_value"]
-        return self.reporting(gauges or metrics, self.row_labels)
+        totals = [metric for metric in metrics if metric.instrument != "last_value"]
+        if not (gauges and totals):
+            return self.reporting(metrics, self.row_labels)
+        # Totals never expire under `instrument` or with multiprocess metrics, so they must change.
+        row = self.row_labels
+        return f"({self.reporting(gauges, row)} or {self.counting(totals, row)})"
 
     def counting(self, metrics: Sequence[MetricSpec], by: Sequence[str]) -> str:
         """Return a query that is 1 for each group in which one of the counters recently changed."""
