@@ -90,6 +90,7 @@ async def test_departed_peer_keeps_its_final_values_and_then_has_no_series(aggre
         assert (a.name,) in series(aggregate, "partisan.broadcast.eager.count")
 
 
+@pytest.mark.medium
 @virtual_time
 @pytest.mark.parametrize(
     "managers",
@@ -110,6 +111,7 @@ async def test_neighbor_that_leaves_an_overlay_expires(managers, aggregate):
         assert metrics_about(aggregate, a, b.name) == {}
 
 
+@pytest.mark.medium
 @virtual_time
 @pytest.mark.parametrize(
     "managers",
@@ -131,6 +133,7 @@ async def test_peer_that_is_down_keeps_its_series(managers, aggregate):
         assert series(aggregate, UNREACHABLE)[a.name, b.name] == 1
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_crashed_neighbor_expires_although_the_overlay_keeps_dialing_it(aggregate):
     async with cluster("a", "b", "c", manager=HyParView(), **DEFAULTS) as nodes:
@@ -144,6 +147,7 @@ async def test_crashed_neighbor_expires_although_the_overlay_keeps_dialing_it(ag
         assert metrics_about(aggregate, a, c.name) == {}
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_tree_of_a_root_that_isnt_a_neighbor_is_reported_while_it_broadcasts(aggregate):
     async with Cluster(**DEFAULTS) as nodes:
@@ -164,6 +168,7 @@ async def test_tree_of_a_root_that_isnt_a_neighbor_is_reported_while_it_broadcas
         assert [metrics_about(aggregate, node, b.name) for node in observers] == [{}] * 3
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_peer_that_returns_in_time_doesnt_expire():
     async with cluster("a", "b", **DEFAULTS) as nodes:
@@ -203,6 +208,7 @@ async def test_failures_for_an_unknown_name_expire(method, aggregate):
         assert metrics_about(aggregate, a, "gone@127.0.0.1") == {}
 
 
+@pytest.mark.medium
 @virtual_time
 async def test_peer_expires_even_if_a_poller_reports_the_gauges(aggregate):
     async with cluster("a", "b", **DEFAULTS) as nodes:
