@@ -10,7 +10,7 @@ import pytest
 
 from heliograph.erlang.text import parse_term
 from heliograph.partisan.errors import NotConnectedError
-from heliograph.partisan.protocol import ProtocolConfig, inputs
+from heliograph.partisan.protocol import MEMBERSHIP, ProtocolConfig, inputs
 from heliograph.partisan.protocol.effects import CallRequested, Deliver, Monitored
 from heliograph.partisan.protocol.monitors_and_calls import Remote
 from heliograph.partisan.wire import Atom, Term
@@ -22,12 +22,15 @@ from heliograph.partisan.wire.messages import (
     ErpcCall,
     ErpcCast,
     Forward,
+    Gossip,
+    Hello,
     Message,
     Monitor,
     MonitorEnded,
     Reply,
     RpcCall,
     RpcResponse,
+    State,
 )
 from heliograph.partisan.wire.refs import RefFormat, RemoteRef
 from tests.partisan.protocol.support import (
@@ -36,8 +39,10 @@ from tests.partisan.protocol.support import (
     N2,
     S1,
     S2,
+    SECOND_NS,
     CoreDriver,
     make_members,
+    make_state,
     of_type,
     written_messages,
 )
@@ -161,6 +166,102 @@ class TestInboundMonitors:
         node = make_connected_node()
 
         assert node.receive(node.accept(N2), message) == []
+
+
+class TestResponsesDuringAHandshake:
+    """The acceptor considers a connection open before the dialer has received its state."""
+
+    def start_reconnecting(self, node: CoreDriver) -> int:
+        """Break the default connection, and return a new one that awaits the peer's state."""
+        (broken,) = node.core.route(N2, UNDEFINED)
+        node.handle(inputs.Disconnected(broken, "failure"))
+        node.fire("connect", N2, after=SECOND_NS)
+        connection = node.pop_dial(N2).connection
+        node.handle(inputs.Dialled(connection))
+        node.receive(connection, Hello(N2))
+        return connection
+
+    def finish_handshake(self, node: CoreDriver, connection: int) -> list[Message]:
+        """Deliver the peer's state, and return the responses that the connection then carries."""
+        effects = node.receive(connection, State(UNDEFINED, make_state(BOTH)))
+        messages = written_messages(effects, connection)
+        return [message for message in messages if isinstance(message, Forward | Down)]
+
+    def close_open_connections(self, node: CoreDriver) -> None:
+        for numbers in list(node.core.routes.values()):
+            for number in numbers:
+                node.handle(inputs.Disconnected(number, "failure"))
+
+    def test_confirmation_and_down_wait_for_the_default_connection(self) -> None:
+        node = make_connected_node()
+        connection = self.start_reconnecting(node)
+
+        assert replies(node, Monitor(FROM, LOCAL_PID.term(), [])) == []
+        assert node.handle(inputs.EndProcess("0.9.0", KILLED)) == []
+        gossip_round = written_messages(node.fire("gossip"))
+        confirmation, down = self.finish_handshake(node, connection)
+
+        assert [type(message) for message in gossip_round] == [Gossip]
+        assert isinstance(confirmation, Forward)
+        assert isinstance(down, Down)
+        assert confirmation.message == Reply(TAG, (Atom("ok"), down.reference)).term()
+
+    def test_monitor_survives_the_loss_of_the_other_connections(self) -> None:
+        node = make_connected_node()
+        connection = self.start_reconnecting(node)
+        replies(node, Monitor(FROM, LOCAL_PID.term(), []))
+
+        self.close_open_connections(node)
+
+        assert len(self.finish_handshake(node, connection)) == 1
+        (down,) = written_messages(node.handle(inputs.EndProcess("0.9.0", KILLED)), connection)
+        assert isinstance(down, Down)
+
+    def test_monitor_is_discarded_if_the_handshake_fails_too(self) -> None:
+        node = make_connected_node()
+        connection = self.start_reconnecting(node)
+        replies(node, Monitor(FROM, LOCAL_PID.term(), []))
+
+        self.close_open_connections(node)
+        node.handle(inputs.Disconnected(connection, "failure"))
+
+        assert len(node.core.remote) == 0
+        assert node.core.peers[N2].responses == []
+
+    def test_call_result_is_queued_as_it_was_returned(self) -> None:
+        node = make_connected_node()
+        connection = self.start_reconnecting(node)
+        self.close_open_connections(node)
+        result = [1, "text", None]
+
+        assert node.handle(inputs.AnswerCall(N2, REMOTE_PID.term(), result, MEMBERSHIP)) == []
+        result.clear()
+
+        response = Forward(REMOTE_PID.target.term(), RpcResponse([1, "text", None]).term())
+        assert self.finish_handshake(node, connection) == [response]
+
+    def test_call_result_uses_its_own_channel_if_that_is_open(self) -> None:
+        node = make_connected_node()
+        self.start_reconnecting(node)
+
+        effects = node.handle(inputs.AnswerCall(N2, REMOTE_PID.term(), 2, MEMBERSHIP))
+
+        assert len(written_messages(effects, *node.core.route(N2, MEMBERSHIP))) == 1
+
+    def test_call_result_is_not_queued_for_an_erlang_node(self) -> None:
+        node = CoreDriver(members=BOTH)
+        node.connect_all(N2, run=None)
+        self.start_reconnecting(node)
+
+        with pytest.raises(NotConnectedError):
+            node.handle(inputs.AnswerCall(N2, REMOTE_PID.term(), 2, UNDEFINED))
+
+    def test_call_result_is_not_queued_without_a_handshake(self) -> None:
+        node = make_connected_node()
+        self.close_open_connections(node)
+
+        with pytest.raises(NotConnectedError):
+            node.handle(inputs.AnswerCall(N2, REMOTE_PID.term(), 2, UNDEFINED))
 
 
 class TestOutboundMonitors:
