@@ -12,13 +12,13 @@ import anyio
 
 from heliograph._util.files.reading_and_writing import read_bytes, write_bytes
 from heliograph.partisan.errors import DecodeError, StateError
-from heliograph.partisan.protocol.membership import MembershipState
+from heliograph.partisan.protocol.membership import MAX_ENTRIES, MAX_TOKENS, MembershipState
 from heliograph.partisan.wire import Term, decode, encode
 
 _log: Final = logging.getLogger("heliograph.partisan")
 
-# About ten times the size of a membership of ten thousand nodes.
-_MAX_FILE_BYTES: Final = 16 * 1024 * 1024
+# The default `Limits.frame`, so that a node can load any membership that it could receive.
+_MAX_FILE_BYTES: Final = 64 * 1024 * 1024
 _RETRY_DELAY_S: Final = 5.0
 
 
@@ -35,8 +35,8 @@ class StateFile:
         self._write_finished: anyio.Event | None = None
         self.busy: bool = False
 
-    def load(self) -> Term:
-        """Return the saved state, or None if there is no file.
+    def load(self, *, entries: int = MAX_ENTRIES, tokens: int = MAX_TOKENS) -> Term:
+        """Return the saved state, or None if there is no file. The limits are `OrSet.parse`'s.
 
         Raises:
             OSError: The file cannot be read.
@@ -53,7 +53,7 @@ class StateFile:
             ) from error
         try:
             state = decode(content)
-            MembershipState.parse(state)
+            MembershipState.parse(state, entries=entries, tokens=tokens)
         except (DecodeError, StateError) as error:
             raise StateError(
                 f"invalid state file {self._path}: {error.reason}. "
