@@ -4,9 +4,11 @@
 from __future__ import annotations
 
 import random
+from functools import partial
 
 import pytest
 
+from heliograph.erlang.limits import Limits
 from heliograph.partisan.errors import StateError
 from heliograph.partisan.protocol import NodeCore, ProtocolConfig
 from heliograph.partisan.protocol.membership import MembershipState, OrSet
@@ -76,6 +78,34 @@ def test_foreign_encoding_falls_back_to_the_regular_decoder() -> None:
     decoded_message = parse(decode(frames[-1]))
     assert isinstance(decoded_message, State)
     assert odd in MembershipState.parse(decoded_message.state).members
+
+
+@pytest.mark.security
+def test_limit_on_elements_applies_to_the_whole_set(monkeypatch: pytest.MonkeyPatch) -> None:
+    limits = Limits(elements=200)
+    monkeypatch.setattr(membership_frames, "DEFAULT_LIMITS", limits)
+    monkeypatch.setattr(membership_frames, "decode", partial(decode, limits=limits))
+
+    def frame(count: int) -> bytes:
+        state = MembershipState(ACTOR, members(count, limited=False))
+        return encode(State(UNDEFINED, state.term()).term())
+
+    assert membership(frame(3)) is not None
+    assert membership(frame(30)) is None
+
+
+def test_cache_stays_within_its_limits() -> None:
+    cache = membership_frames._Cache(len, max_bytes=10, max_keys=3)
+
+    def keys_after(*lookups: bytes) -> list[bytes]:
+        assert [cache[key] for key in lookups] == [len(key) for key in lookups]
+        return list(cache)
+
+    assert keys_after(b"12345", b"abcde", b"12345") == [b"12345", b"abcde"]
+    assert keys_after(b"x", b"y", b"z") == [b"x", b"y", b"z"]
+    assert keys_after(b"fourth") == [b"fourth"]
+    assert keys_after(b"larger than the cache") == [b"larger than the cache"]
+    assert keys_after(b"x") == [b"x"]
 
 
 def test_size_limits_apply_to_an_already_parsed_state() -> None:
