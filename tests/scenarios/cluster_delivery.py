@@ -55,6 +55,8 @@ class DeliveryOracle:
         self.causality = CausalOracle(check)
         self.departed_until = defaultdict(float)
         """By name: until when a node that left, was removed or failed to join was not a member."""
+        self.retired = set()
+        """The names of the nodes that have begun to stop for good."""
         self.stopped_during_split = set()
         """The incarnations that may have had no neighbor to leave their read positions with."""
         self._check = check
@@ -196,6 +198,7 @@ class DeliveryOracle:
             message
             for message in self.messages
             if message.to is None and message.accepted and message.sender.name != name
+            if message.sent_at > incarnations[0].started_at
             if not message.sender.stopped and set(incarnations).isdisjoint(message.read_by)
         ]
 
@@ -209,7 +212,8 @@ class DeliveryOracle:
 
     def _spans_departure(self, message):
         ends = (message.sender.name, message.to)
-        return any(self.departed_until[name] > message.sent_at for name in ends)
+        has_departed = any(self.departed_until[name] > message.sent_at for name in ends)
+        return has_departed or not self.retired.isdisjoint(ends)
 
     def _may_lose_acknowledged(self, message):
         sender = message.sender

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import itertools
 import math
 import time
@@ -38,10 +39,15 @@ class FaultyCluster(Simulation, ABC):
         self.latency = self.settings.get("latency", 0)
         """The maximum. Connections differ, so that they overtake each other."""
         self.nodes = {}
-        """The latest incarnation of each node."""
+        """The latest incarnation of each name, until a node with another name replaces it."""
+        self.names = {role: role for role in "abcd"[: self.settings.get("nodes", 2)]}
+        """The current name of the node that steps refer to by each letter."""
+        self.retired_calmly = set()
+        """The retired names whose departure no other fault can have hidden from a member."""
+        self.disruption_count = 0
         self.ports = itertools.count(5000)
         self.busy = {}
-        """The tasks of the nodes that are restarting, rejoining or reopening an inbox."""
+        """The tasks of the nodes that restart, rejoin, reopen an inbox or are being replaced."""
         self.disturbed_until = dict.fromkeys(["network", "nodes", "consumers"], 0)
         self.has_removed_node = False
         self.split_until = {}
@@ -54,9 +60,14 @@ class FaultyCluster(Simulation, ABC):
         """Check a message that a consumer has read."""
 
     async def run_step(self, action, options):
-        names = options.get("node", "") + options.get("peer", "") + options.get("path", "")
-        if set(names) <= set(self.nodes):  # minimizing may have removed a node
-            await super().run_step(action, options)
+        parameters = inspect.signature(getattr(self, f"do_{action}")).parameters
+        for option in parameters.keys() & {"node", "peer", "path"}:
+            roles = options.get(option, parameters[option].default)
+            if not set(roles) <= set(self.names):  # minimizing may have removed a node
+                return
+            names = [self.names[role] for role in roles]
+            options[option] = names if option == "path" else names[0]
+        await super().run_step(action, options)
 
     def start_on(self, name, call):
         return self.nodes[name].host.run(self.start_call, call)
@@ -132,12 +143,7 @@ class FaultyCluster(Simulation, ABC):
             is_still_removed = self.has_removed_node and len(previous.node.members()) == 1
             if how == "leave":
                 self.oracle.departed_until[node] = math.inf
-                await previous.leave(None)
-            elif how in {"kill", "power"}:
-                self.network.crash(previous.host, silently=how == "power")
-            if how == "power":
-                self.disturb_network(MAX_DETECTION_S)
-            await previous.stop(drain=how in {"drain", "leave"})
+            await self.terminate(previous, how)
             if is_still_removed or max(self.split_until.values(), default=0) > started_at:
                 self.oracle.stopped_during_split.add(previous)
             await asyncio.sleep(seconds)
@@ -150,6 +156,57 @@ class FaultyCluster(Simulation, ABC):
             if blocking == "start":
                 await started.wait()
                 await pause(0, turns=4)
+
+    async def do_replace(self, node="b", *, how="leave", seconds=1, surge=False, blocking=False):
+        """Replace a full mesh's node with one that has a new name, as a deployment does.
+
+        With `surge`, the new node joins first. Unless the old one leaves, a peer removes it.
+        """
+        role = node[0]
+        successor = f"{role}{int(node[1:] or 0) + 1}"
+
+        async def start_successor():
+            await self.start_node(successor, next(self.ports))
+            await self.join_all(successor)
+
+        async def replace(previous):
+            started_at = time.monotonic()
+            disruption_count = self.disruption_count
+            was_alone = len(self.busy) == 1
+            if surge:
+                await start_successor()
+            self.oracle.retired.add(node)
+            await self.terminate(previous, how)
+            await asyncio.sleep(seconds)
+            if how != "leave":
+                await self.expel(node, next(name for name in self.nodes if name != node))
+            if not surge:
+                await start_successor()
+            self.names[role] = successor
+            del self.nodes[node]
+            is_calm = was_alone and self.disruption_count == disruption_count
+            if is_calm and self.calm_since(ignore_nodes=True) < started_at:
+                self.retired_calmly.add(node)
+
+        await self.disrupt(node, replace, blocking=blocking)
+
+    async def terminate(self, incarnation, how):
+        if how == "leave":
+            await incarnation.leave(None)
+        elif how in {"kill", "power"}:
+            self.network.crash(incarnation.host, silently=how == "power")
+        if how == "power":
+            self.disturb_network(MAX_DETECTION_S)
+        await incarnation.stop(drain=how in {"drain", "leave"})
+
+    async def expel(self, name, remover):
+        """Remove a node that has stopped, unless the remover has stopped or doesn't list it."""
+
+        async def remove(incarnation):
+            with suppress(partisan.UnknownNodeError, partisan.NodeClosedError):
+                await incarnation.node.leave(full_name(name), timeout=1)
+
+        await self.start_on(remover, remove(self.nodes[remover]))
 
     async def do_leave(self, node="b", *, seconds=1, timeout=5, blocking=False):
         await self.do_remove(node, node, seconds=seconds, timeout=timeout, blocking=blocking)
@@ -166,7 +223,8 @@ class FaultyCluster(Simulation, ABC):
                 with suppress(partisan.UnknownNodeError):
                     await remover.node.leave(full_name(peer), timeout=timeout)
             await asyncio.sleep(seconds)
-            await self.join_all(peer)
+            if peer in self.nodes:  # unless it was replaced in the meantime
+                await self.join_all(peer)
             self.split_until[node] = time.monotonic()
 
         await self.disrupt(node, remove, blocking=blocking)
@@ -180,6 +238,7 @@ class FaultyCluster(Simulation, ABC):
             self.disturb("nodes", RECOVERY_S)
 
         if name not in self.busy:
+            self.disruption_count += 1
             self.busy[name] = self.start_on(name, run_disruption())
             if blocking:
                 await self.busy[name]
@@ -197,13 +256,12 @@ class FaultyCluster(Simulation, ABC):
         await asyncio.gather(*(self.start_on(node, self.join(node, peer)) for node, peer in pairs))
 
     async def join(self, name, peer):
-        contact = self.nodes[peer]
-        if contact.stopped:
+        contact = self.nodes.get(peer)
+        if contact is None or contact.stopped or name not in self.nodes:
             return
+        joiner = self.nodes[name]
         try:
-            await self.nodes[name].node.join(
-                full_name(peer), f"127.0.0.1:{contact.port}", timeout=20
-            )
+            await joiner.node.join(full_name(peer), f"127.0.0.1:{contact.port}", timeout=20)
         except (partisan.JoinError, partisan.NodeClosedError) as error:
             self.trace("join failed:", error)
-            self.oracle.on_failed_join(self.nodes[name], peer)
+            self.oracle.on_failed_join(joiner, peer)

@@ -49,6 +49,12 @@ OPTIONS = {
         "move": [True],
         "blocking": [True, "start"],
     },
+    "replace": {
+        "how": ["kill", "power", "exit", "drain"],
+        "seconds": [0, 4],
+        "surge": [True],
+        "blocking": [True],
+    },
     "leave": {"seconds": [0, 5], "timeout": [0.5, None], "blocking": [True]},
     "remove": {"seconds": [0, 5], "timeout": [0.5]},
     "reset": {"only": range(4), "dialed_by": ["node", "peer"], "end": ["client", "server"]},
@@ -104,7 +110,19 @@ def generate(rng):
     if not set(actions).isdisjoint(FAULTS):
         # A stream must stay in the table until its refusal arrives, which a fault can delay.
         settings.pop("incoming_streams", None)
+    if "manager" not in settings and rng.random() < 0.35:
+        steps = add_replacements(rng, steps, names)
+        settings.pop("incoming_streams", None)
     return Scenario(*steps, **settings)
+
+
+def add_replacements(rng, steps, names):
+    """Return the steps with a few in between that replace a node under a new name."""
+    steps = list(steps)
+    for _ in range(rng.choice([1, 1, 2, 4])):
+        options = draw_options(rng, 0.5, wait=DELAYS_S, node=names, **OPTIONS["replace"])
+        steps.insert(rng.randint(0, len(steps)), Step("replace", **options))
+    return steps
 
 
 def generate_actions(rng, workload):

@@ -9,6 +9,7 @@ import pytest
 
 from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
 from heliograph.partisan.protocol.causal import CausalOrder
+from heliograph.partisan.protocol.membership import OrSet
 from tests.scenarios import cluster, modbus
 from tests.scenarios.scenario import Scenario, Step, minimize
 from tests.scenarios.simulation import Simulation
@@ -97,3 +98,14 @@ def test_cluster_harness_detects_an_overtaken_causal_predecessor(monkeypatch):
     assert not cluster.run(scenario)
     monkeypatch.setattr(CausalOrder, "received", lambda _order, message, *_: [message])
     assert "causal-order" in cluster.run(scenario)
+
+
+@pytest.mark.medium
+def test_cluster_harness_detects_a_revived_former_member(monkeypatch):
+    def remove_without_tombstone(members, removed):
+        return OrSet({spec: tokens for spec, tokens in members.entries() if spec != removed})
+
+    scenario = Scenario(Step("replace", how="kill"), nodes=3)
+    assert not cluster.run(scenario)
+    monkeypatch.setattr(OrSet, "remove", remove_without_tombstone)
+    assert "former-member-remains" in cluster.run(scenario)
