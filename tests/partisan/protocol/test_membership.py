@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
 from heliograph.partisan.errors import StateError
-from heliograph.partisan.protocol import MembershipState, OrSet
+from heliograph.partisan.protocol import MembershipState, OrSet, membership
 from heliograph.partisan.wire import (
     Atom,
     ChannelSpec,
@@ -21,6 +21,7 @@ from heliograph.partisan.wire import (
     compare,
     decode,
     encode,
+    order_key,
 )
 
 
@@ -204,6 +205,35 @@ class TestInvalidStates:
     def test_error_truncates_a_long_term(self) -> None:
         with pytest.raises(StateError, match=r"'x{100,}\.\.\.$"):
             OrSet.parse(Atom("x" * 250))
+
+
+@pytest.mark.parametrize("new_count", [1, 5, 150])
+def test_changed_set_has_the_order_of_a_new_one(new_count: int) -> None:
+    chance = random.Random(new_count)
+    nodes = [spec(f"n{n}", chance.randint(1, 9), chance.randint(1, 2)) for n in range(160)]
+    members = OrSet({node: {b"token": True} for node in nodes[:10]})
+    newcomers = OrSet({node: {b"token": True} for node in nodes[10 : 10 + new_count]})
+    members.term()
+
+    merged = members.merge(newcomers)
+    for changed in merged, merged.remove(nodes[3]), members.merge(OrSet(dict(merged.entries()))):
+        assert ordered(changed.term())
+        assert OrSet.parse(changed.term()) == changed
+
+
+def test_one_change_doesnt_sort_the_former_members_again(monkeypatch: pytest.MonkeyPatch) -> None:
+    former = {spec(f"n{n}"): {b"token": False} for n in range(200)}
+    members = OrSet(former)
+    members.term()
+    compared = []
+    monkeypatch.setattr(
+        membership, "order_key", lambda term: compared.append(term) or order_key(term)
+    )
+
+    gossip = OrSet(former | {A: {b"token": True}})
+    members.merge(gossip).add(B, b"token").remove(A).term()
+
+    assert 0 < len(compared) < 20
 
 
 def test_state_round_trips_through_the_wire_format() -> None:
