@@ -302,7 +302,7 @@ def test_write_shows_the_rounded_value(run_cli: RunCli, url: str) -> None:
         (["read", "URL", "-s", "kettle:Kettle"], "there is no module 'kettle'"),
         (["read", "URL", "-s", "./boiler.py:Boiler"], "expected package.module:Class"),
         (["read", "ftp://x", "holding:1"], "'ftp' is unknown"),
-        (["read", "rtu:///dev/tty0", "-u", "250", "holding:1"], "250 is not a unit of a serial"),
+        (["read", "rtu:///dev/tty0", "-u", "0", "holding:1"], "0 is not a unit of a serial"),
         (["write", "URL", "holding:1"], "'holding:1' is not an assignment"),
         (["write", "URL", "-s", "boiler:Boiler", "=5"], "'=5' is not an assignment"),
         (["write", "URL", "-s", "boiler:Boiler", "setpoint=1", "setpoint=2"], "appears twice"),

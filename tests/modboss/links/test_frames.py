@@ -13,7 +13,7 @@ from tests.support.pymodbus_versions import decode_frame, encode_frame
 
 NOISE = {"mbap": b"", "rtu": b"\x00\xff\x01", "ascii": b"\x00:01\xff\r\n:03"}
 
-units = st.integers(1, 247)
+units = st.integers(1, 255)
 response_pdus = st.one_of(
     st.binary(min_size=2, max_size=250).map(lambda data: bytes([3, len(data)]) + data),
     st.binary(min_size=4, max_size=4).map(lambda data: b"\x06" + data),

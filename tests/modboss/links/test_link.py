@@ -78,14 +78,23 @@ async def test_registers_and_coils_are_written(over: Over) -> None:
 @pytest.mark.parametrize("over", TRANSPORTS)
 @virtual_time
 async def test_units_share_a_link(over: Over) -> None:
-    devices = [VirtualDevice(raw={"holding_register": {0: n}}, unit=n) for n in (1, 7, 200)]
+    devices = [VirtualDevice(raw={"holding_register": {0: n}}, unit=n) for n in (1, 248, 255)]
     async with FakeModbusServer(*devices, over=over) as server, Link(server.transport) as link:
-        highest = 247 if over in {"rtu", "ascii"} else 255
-        units = [link.unit(n) for n in (1, 7, 200) if n <= highest]
+        units = [link.unit(n) for n in (1, 248, 255)]
 
         values = await asyncio.gather(*[unit.read("holding_register", 0, 1) for unit in units * 5])
 
-    assert values == [[1], [7], [200]] * 5
+    assert values == [[1], [248], [255]] * 5
+
+
+@virtual_time
+async def test_serial_unit_ids_end_at_255() -> None:
+    device = VirtualDevice(raw={"holding_register": {0: 0}}, unit=255)
+    async with FakeModbusServer(device, over="rtu") as server, Link(server.transport) as link:
+        await link.unit(255).write("holding_register", 0, 7)
+        assert await link.unit(255).read("holding_register", 0, 1) == [7]
+        with pytest.raises(ValueError, match="255"):
+            link.unit(256)
 
 
 @pytest.mark.parametrize("over", TRANSPORTS)

@@ -135,7 +135,7 @@ async def test_noise_byte_before_an_rtu_response_is_skipped_for_every_unit_id() 
         return [noise + rtu_frame(bytes([3, 2, 0, unit_id]), unit_id)]
 
     async with raw_server(respond) as port, Link(RtuOverTcp("127.0.0.1", port)) as link:
-        for unit_id in range(1, 248):
+        for unit_id in range(1, 256):
             for noise in (0x00, 0xFF, unit_id):
                 assert await link.unit(unit_id).read("holding_register", noise, 1) == [unit_id]
 

@@ -18,7 +18,7 @@ _MAX_FRAME_CHARS: Final = {"rtu": 256, "ascii": 513}
 # A frame arrives in chunks, because a UART fills its FIFO first and a USB adapter adds latency.
 _FIFO_CHARS: Final = 16
 _ADAPTER_LATENCY_S: Final = 0.05
-# A bus driver that switches off can cause a stray byte, which usually isn't a valid unit ID.
+# A bus driver that switches off can cause a stray byte, which is rarely a unit's ID.
 _STRAY_BYTES: Final = bytes([0, *range(248, 256)])
 
 
