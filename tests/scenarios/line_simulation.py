@@ -31,9 +31,12 @@ FIRST_VALUE = 10_000
 
 
 def draw_line_settings(rng):
-    return draw_options(
+    settings = draw_options(
         rng, 0.25, over=["rtu"], every=[2, 7, 60], timeout=[0.5, 1], tick=[0.016], night=[True]
     )
+    if "over" in settings:
+        settings |= draw_options(rng, 0.5, stray_byte=["00", "ff"])
+    return settings
 
 
 def draw_switched_units(rng):
@@ -47,6 +50,7 @@ class LineSimulation(Simulation):
         self.timeout_s = self.settings.get("timeout", 3)
         self.poll_interval_s = self.settings.get("every", 10)
         self.line = SharedLine()
+        self.line.stray_byte = bytes.fromhex(self.settings.get("stray_byte", ""))
         self.line.on_request = self.record_request
         self.switch_offs = []
         self.timeout_starts = []

@@ -27,6 +27,7 @@ from tests.scenarios.modbus_plant import (
     WRITABLE,
     Meter,
     SimulatedMeter,
+    add_stray_bytes,
 )
 from tests.scenarios.scenario import Scenario, Step, draw_options, draw_subset
 from tests.scenarios.simulation import Simulation, pause
@@ -44,6 +45,7 @@ OPTIONAL_ACTIONS = [
     *("read", "write", "write", "set_bit", "read_total", "poll", "stop_poll"),
     *("drop_connections", "toggle_server", "link", "stall"),
 ]
+STRAY_BYTES = ["00 response", "response 00", "ff response ff", "00 ff response"]
 TOTALS = {"T": 500_000, "0": 0, "F": 0xFFFFFFFF}
 """The readings of a counter: its true value, that of a sleeping device, and a glitch."""
 
@@ -79,6 +81,8 @@ def generate(rng):
     if "default_backoff" in settings:
         outage = Step("outage", **draw_options(rng, 0.5, unit=[2], seconds=[10, 150]))
         steps.insert(rng.randrange(len(steps)), outage)
+    if settings["over"] not in {"tcp", "udp"} and "pymodbus" not in settings:
+        settings |= draw_options(rng, 0.4, stray_bytes=STRAY_BYTES)
     return Scenario(*steps, **settings)
 
 
@@ -115,7 +119,9 @@ def generate_step(rng, action, faults):
 
 
 def run(scenario):
-    return ModbusSimulation(scenario).run()
+    simulation = ModbusSimulation(scenario)
+    with add_stray_bytes(simulation.settings.get("stray_bytes", "response")):
+        return simulation.run()
 
 
 @dataclass
@@ -420,6 +426,7 @@ class ModbusSimulation(Simulation):
         for unit in UNITS:
             await self.check_caller_gets_through(unit)
             await self.check_everything_is_readable(unit)
+            await self.check_write_succeeds(unit)
 
     def check_poll_recovered(self, group):
         self.check(not group.failure, "poll-never-recovers", group.failure)
@@ -451,6 +458,12 @@ class ModbusSimulation(Simulation):
                     await self.devices[unit].read(READABLE)
                     return
                 await asyncio.sleep(2)
+
+    async def check_write_succeeds(self, unit):
+        try:
+            await self.devices[unit].write({"w20": next(self.unique_numbers)})
+        except modboss.DeviceError as error:
+            self.check(False, "writes-never-recover", repr(error))
 
     async def check_everything_is_readable(self, unit):
         if "ignores_unmapped" in self.settings:

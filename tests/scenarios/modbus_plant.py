@@ -9,8 +9,11 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Sequence
+from contextlib import AbstractContextManager
+from unittest.mock import patch
 
 from heliograph.modboss import Schema, holding_register, input_register, virtual
+from heliograph.modboss.links.frames import frames
 
 TIMEOUT_S = 1.0
 
@@ -65,6 +68,19 @@ FAULTS = {
     "wrong unit": [virtual.WrongUnit(9)],
     "wrong transaction": [virtual.WrongTransaction(1000)],
 }
+
+
+def add_stray_bytes(pattern: str) -> AbstractContextManager[object]:
+    """Surround the responses of virtual servers with bytes, as in `00 response ff`."""
+    before, after = map(bytes.fromhex, pattern.split("response"))
+
+    def create_noisy_framer(*arguments):
+        framer = frames(*arguments)
+        encode = framer.encode
+        framer.encode = lambda *fields: before + encode(*fields) + after
+        return framer
+
+    return patch("heliograph.modboss.virtual.server_connections.frames", create_noisy_framer)
 
 
 class SimulatedMeter(virtual.VirtualDevice):

@@ -30,6 +30,7 @@ GATEWAY_SCENARIOS = {
         Step("ignore_reads", wait=200),
         Step("switch_on", wait=400),
     ),
+    "stray bytes surround every response": Scenario(Step("write"), over="rtu", stray_byte="00"),
     "operator changes a value next to a dead unit": Scenario(
         Step("write", unit=6), Step("switch_off", wait=8, units=[6]), Step("overrule")
     ),

@@ -119,6 +119,7 @@ SCENARIOS = {
         over="udp",
         ignores_unmapped=True,
     ),
+    "stray bytes surround every response": Scenario(over="rtu", stray_bytes="ff response ff"),
     "isolated glitches of a counter": Scenario(Step("read_total", readings="FFF0FF")),
     "concurrent reads of a counter": Scenario(
         Step("read", names=["w22", "i11", "h2", "energy", "i17"]),

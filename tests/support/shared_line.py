@@ -59,6 +59,7 @@ class SharedLine:
         latency_s: How long a unit takes to respond.
         converter_timeout_s: If set, a request to a dead unit gets an exception after this time.
         converter_exception: The code of that exception.
+        stray_byte: What a bus driver adds before and after each RTU response.
     """
 
     def __init__(self, latency_s: float = 0.03, converter_timeout_s: float | None = None) -> None:
@@ -71,6 +72,7 @@ class SharedLine:
         self.latency_s = latency_s
         self.converter_timeout_s = converter_timeout_s
         self.converter_exception = TARGET_FAILED
+        self.stray_byte = b""
 
     def value(self, unit: int, address: int) -> int:
         return self.registers.get((unit, address), initial_value(unit, address))
@@ -115,7 +117,8 @@ class SharedLine:
         while True:
             frame = await reader.readexactly(_REQUEST.size + _CRC_SIZE)
             if response := await self._respond(frame[:-_CRC_SIZE]):
-                os.write(controller, response + FramerRTU.compute_CRC(response).to_bytes(_CRC_SIZE))
+                crc = FramerRTU.compute_CRC(response).to_bytes(_CRC_SIZE)
+                os.write(controller, self.stray_byte + response + crc + self.stray_byte)
 
     async def _respond(self, frame: bytes) -> bytes | None:
         unit, function, address, number = _REQUEST.unpack(frame)

@@ -288,6 +288,9 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
                 buffer = buffer[echo:]
                 continue
             consumed, frame = self._frames.decode(buffer, self._last_request[:2])
+            if self.echo.echoes is None:
+                frame_size = 0 if frame is None else self._frames.frame_size(frame.pdu)
+                self.echo.record_noise(buffer[: consumed - frame_size])
             if frame is not None and len(frame.pdu) > 1:
                 self._handle_frame(frame, buffer[:consumed])
             else:
@@ -384,10 +387,10 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
     def _diagnose_timeout(self) -> LinkError:
         """Return an error that describes what arrived instead of the response."""
         label = f"{self._endpoint}, {describe_request(self._last_request)}"
+        if self._doubted_request == self.requests:
+            return UnconfirmedWriteError(f"{label}: {UNCONFIRMED_WRITE}")
         garbage = self._unmatched_bytes
         if not garbage:
-            if self._doubted_request == self.requests:
-                return UnconfirmedWriteError(f"{label}: {UNCONFIRMED_WRITE}")
             text = f"{label}: no response within {self.timeout:g} s"
             if self.echo.echoes and self._has_transaction_ids:
                 text += (

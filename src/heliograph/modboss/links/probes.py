@@ -103,14 +103,18 @@ class ProbePlan:
             may_echo: Whether it is still unknown if the line echoes.
 
         Raises:
-            DesyncError: The unit is still out of sync after the maximum number of probes.
+            DesyncError: The maximum number of probes didn't rule out a late response or an echo.
         """
         self._history.end_streak_if_missed(self._late.missed_totals[self._unit_id])
         if self._needs_sync():
             chooser = self._chooser
             probe = chooser.choose_follow_up() if self.has_responded else chooser.choose_first()
+            problem = "still responding to earlier requests; increase its timeout"
         elif may_echo and self._resembles_echo():
             probe = self._chooser.choose_echo_probe()
+            problem = "noise before each response may be a damaged echo; check the wiring"
+            if self._function in fc.SINGLE_WRITES:
+                problem += ", or turn single_writes off"
         else:
             if self._function in fc.WRITES:
                 self._history.record_sent_write()
@@ -118,7 +122,6 @@ class ProbePlan:
 
         if not self._probes_left:  # the "probe limit" rule
             self._record_failure(probe)
-            problem = "still responding to earlier requests; increase its timeout"
             self._fail_request(DesyncError(f"{self._link_name}, device {self._unit_id}: {problem}"))
         self._probes_left -= 1
         return probe
