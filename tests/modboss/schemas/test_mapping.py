@@ -260,7 +260,7 @@ def test_value_of_the_wrong_kind_is_a_type_error() -> None:
         subject.decode([2])
 
     assert str(encoding.value) == (
-        "x (holding_register 7) cannot take 5: a boolean is encoded from True or False, not 5"
+        "x (holding_register 7) cannot take 5: a boolean is encoded from True, False, 0 or 1, not 5"
     )
     assert str(decoding.value).endswith("a boolean is decoded from 0 or 1, not 2")
     assert isinstance(decoding.value, TypeError)

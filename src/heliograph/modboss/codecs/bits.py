@@ -11,6 +11,7 @@ from heliograph.modboss.codecs.base import Codec, Compiled, Endian, Metadata, is
 from heliograph.modboss.codecs.enums_and_flags import Choice, IntegerBackedCodec, Unlisted
 from heliograph.modboss.codecs.numbers import IntName, Number, Scale, integer
 from heliograph.modboss.errors import CodecError, CodecInputError, listed, shown
+from heliograph.plain import unwrapped
 
 
 class BitChange(NamedTuple):
@@ -75,7 +76,7 @@ class Part(IntegerBackedCodec[Any]):
         return () if self._names is None else self._names.labels()
 
     def to_number(self, value: Any, /) -> int:
-        number = value if self._names is None else self._names.to_number(value)
+        number = _unwrap_numpy(value) if self._names is None else self._names.to_number(value)
         if self._scaled_codec is not None:
             number = int.from_bytes(self._scaled_codec.to_bytes(value, 8), "big")
         return self.checked(number, self._mask) << self._first_bit
@@ -118,11 +119,10 @@ class Boolean(Codec[bool]):
     bits = True
 
     def encode(self, value: Any, _metadata: Metadata, /) -> int:
-        if value is True:
-            return 1
-        if value is False:
-            return 0
-        raise CodecInputError(f"a boolean is encoded from True or False, not {shown(value)}")
+        number = _unwrap_numpy(value)
+        if type(number) in {bool, int} and number in {0, 1}:
+            return int(number)
+        raise CodecInputError(f"a boolean is encoded from True, False, 0 or 1, not {shown(value)}")
 
     def decode(self, value: Any, _metadata: Metadata, /) -> bool:
         if type(value) is int or is_boolean_bit(value, _metadata):
@@ -237,6 +237,11 @@ class BitField(IntegerBackedCodec[dict[str, int]]):
 
     def from_number(self, number: int, /) -> dict[str, int]:
         return {name: number >> first & mask for name, (first, mask) in self._parts.items()}
+
+
+def _unwrap_numpy(value: Any) -> Any:
+    """Unwrap a NumPy scalar, but not an enum member, whose number may mean something else."""
+    return unwrapped(value) if type(value).__module__ == "numpy" else value
 
 
 def _parse_bit_range(name: str, bits: Any) -> tuple[int, int]:

@@ -9,6 +9,7 @@ from datetime import UTC, date, datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._util.files.reading_and_writing import parse_json
+from heliograph.modboss.codecs.bits import Boolean
 from heliograph.modboss.codecs.enums_and_flags import Enumeration, IntegerBackedCodec
 from heliograph.modboss.errors import BadValueError, ModbossError
 
@@ -54,7 +55,7 @@ def parse_for_mapping(mapping: Mapping, text: str) -> Any:
             continue
         except (TypeError, ValueError, ArithmeticError):  # raised by a custom codec
             continue
-        return value
+        return bool(value) if type(mapping.codec) is Boolean else value
     return first if nearest is None else nearest
 
 
