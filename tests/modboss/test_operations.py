@@ -429,6 +429,16 @@ def test_adjacent_mappings_are_written_in_one_request() -> None:
     ]
 
 
+def test_values_are_written_in_address_order() -> None:
+    class Supply(Schema):
+        voltage = holding_register(3, "uint16", mode="rw")
+        output = holding_register(20, "boolean", mode="rw")
+
+    addresses: list[int] = []
+    write(Supply, {"output": False, "voltage": 48}, lambda _, start, __: addresses.append(start))
+    assert addresses == [3, 20]
+
+
 def test_values_are_encoded_before_anything_is_written() -> None:
     with capture() as captured, pytest.raises(EncodeError) as raised:
         write(Boiler, {"power": 1, "target": 40_000}, raising(AssertionError()))
