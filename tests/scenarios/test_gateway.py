@@ -77,6 +77,12 @@ SCENARIOS = {
         Step("reboot"),
         gateways=2,
     ),
+    "clock is synchronized during a write that times out": Scenario(
+        Step("power_cut", clocks=["saved_at_power_cut", "saved_earlier"]),
+        Step("write", name="watchdog", wait=3),
+        Step("failed_write", name="watchdog", wait=12, code=None),
+        gateways=2,
+    ),
     "one reading is bad as a lease expires": Scenario(
         Step("write"), Step("bad_reading", wait=85), gateways=1
     ),

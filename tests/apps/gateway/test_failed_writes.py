@@ -2,13 +2,18 @@
 """Leases on a device that fails a write, returns a bad reading, or lacks function 5 or 6."""
 
 import asyncio
+import errno
 import json
+import time
+from contextlib import asynccontextmanager
 
 import pytest
 
-from heliograph.modboss.virtual import ApplyAfter, Refuse, Round, Silence
+from heliograph.apps.gateway.set_point_store import SetPointStore
+from heliograph.modboss.virtual import ApplyAfter, Delay, Refuse, Round, Silence
 from heliograph.modboss.virtual.injected_faults import FaultPlan
 from heliograph.testing import capture
+from tests.apps.gateway.clock_steps import wall_clock_step
 from tests.support.gateway import gateway_with_proxy, run_cluster, serve_device
 from tests.support.virtual_time import virtual_time
 
@@ -24,6 +29,7 @@ coils:
   relay: {address: 0, mode: rw}
 """
 SETTINGS = {"groups": {"all": {"every": 5, "names": ["power"]}}, "attempts": 1, "timeout": 0.5}
+SLOW_SETTINGS = {**SETTINGS, "timeout": 3}
 SAFE = 6
 DEFAULT = 32
 LEASE = {"for": 60, "safe": SAFE}
@@ -334,6 +340,101 @@ async def test_standby_feeds_the_confirmed_value_until_the_original_expiry(tmp_p
         assert set(written(device)) == {fed}
         await asyncio.sleep(5)
         assert device["limit"] == SAFE
+
+
+# -- Clock steps ----------------------------------------------------------------------------------
+
+every_clock_step = pytest.mark.parametrize("step_s", [3600, -3600])
+
+
+@asynccontextmanager
+async def charger_with_a_lease(directory):
+    """Yield a device and a client, 20 s into a lease of 16 that lasts 60 s."""
+    async with gateway_with_proxy(
+        directory, DEVICE_FILE, {"limit": DEFAULT}, writes={"limit": LEASE}, **SLOW_SETTINGS
+    ) as (_, device, client):
+        assert not (await client.write_register(10, 16)).isError()
+        await asyncio.sleep(20)
+        yield device, client
+
+
+async def check_lease_ends(device, client, value, step_s, *, fails, remaining_s):
+    """Start a write, step the clock half a second later, and check when `safe` follows."""
+    started_at = time.monotonic()
+    request = asyncio.ensure_future(client.write_register(10, value))
+    await asyncio.sleep(0.5)
+    with wall_clock_step(step_s):
+        assert (await request).isError() == fails
+        await asyncio.sleep(started_at + remaining_s - 1 - time.monotonic())
+        assert device["limit"] != SAFE
+        await asyncio.sleep(3)
+        assert device["limit"] == SAFE
+
+
+@every_clock_step
+@pytest.mark.parametrize(
+    ("faults", "remaining_s"),
+    [
+        pytest.param([Delay(2), Refuse(4)], 40, id="failed"),
+        pytest.param([Delay(2), Refuse(3)], 40, id="rejected"),
+        pytest.param([Delay(0.51), Refuse(4)], 40, id="failed before the next tick"),
+        pytest.param([Delay(0.1), Refuse(4)], 40, id="failed before the step"),
+        pytest.param([Delay(2)], 60, id="confirmed"),
+    ],
+)
+@virtual_time
+async def test_clock_step_during_a_write_does_not_move_the_expiry(
+    tmp_path, step_s, faults, remaining_s
+):
+    async with charger_with_a_lease(tmp_path) as (device, client):
+        device.inject(*faults, only="write", times=1)
+        fails = isinstance(faults[-1], Refuse)
+        await check_lease_ends(device, client, 8, step_s, fails=fails, remaining_s=remaining_s)
+
+
+@pytest.mark.medium
+@every_clock_step
+@virtual_time
+async def test_clock_step_during_a_renewals_last_read_does_not_move_the_expiry(tmp_path, step_s):
+    async with charger_with_a_lease(tmp_path) as (device, client):
+        device.inject(Delay(2), names="limit", only="read", calls={2})
+        await check_lease_ends(device, client, 16, step_s, fails=False, remaining_s=60)
+
+
+@pytest.mark.medium
+@every_clock_step
+@virtual_time
+async def test_clock_step_during_a_failing_save_does_not_move_the_expiry(
+    tmp_path, monkeypatch, step_s
+):
+    async def fail_slowly(_store):
+        await asyncio.sleep(2)
+        monkeypatch.undo()
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    async with charger_with_a_lease(tmp_path) as (device, client):
+        monkeypatch.setattr(SetPointStore, "_save", fail_slowly)
+        await check_lease_ends(device, client, 8, step_s, fails=True, remaining_s=40)
+
+
+@pytest.mark.medium
+@every_clock_step
+@virtual_time
+async def test_clock_step_during_a_failing_first_write_does_not_move_the_safe_value(
+    tmp_path, step_s
+):
+    async with gateway_with_proxy(
+        tmp_path, DEVICE_FILE, {}, writes={"command": LEASE}, **SLOW_SETTINGS
+    ) as (gateway, device, _):
+        device.inject(Delay(2), Refuse(4), only="write", times=1)
+        request = asyncio.create_task(write_fails(gateway, command=8))
+        await asyncio.sleep(0.5)
+        with wall_clock_step(step_s):
+            assert await request
+            await asyncio.sleep(57)
+            assert written(device) == []
+            await asyncio.sleep(3)
+            assert written(device) == [SAFE]
 
 
 # -- Bad readings ---------------------------------------------------------------------------------

@@ -65,8 +65,9 @@ class SetPointStore:
         self._save_task: asyncio.Task[None] | None = None
         self._dirty = False
         self._save_failed = False
-        self._boot_time = time.time() - uptime()
-        """The system's boot time on the wall clock. A change reveals that the clock was stepped."""
+        self.boot_time: float = time.time() - uptime()
+        """The system's boot time on the wall clock. When `now` detects a clock step, this changes
+        by as much as the stored set points do, so a caller can shift its copies of them."""
         self._clock_skews_s: dict[str, float] = {}
         """How far the local clock was ahead of each other gateway's, when last measured."""
         self._abandoned: list[tuple[SetPoint | None, str]] = []
@@ -91,9 +92,9 @@ class SetPointStore:
     def now(self) -> float:
         """Return the wall-clock time. After a clock step, shift leases to keep their duration."""
         now = time.time()
-        offset_s = now - uptime() - self._boot_time
+        offset_s = now - uptime() - self.boot_time
         if abs(offset_s) >= write_state.MIN_CLOCK_OFFSET_S:
-            self._boot_time += offset_s
+            self.boot_time += offset_s
             self._points = {key: point.shift_clock(offset_s) for key, point in self._points.items()}
             self._clock_skews_s.clear()
             self._committed.clear()
@@ -102,14 +103,15 @@ class SetPointStore:
 
     # -- Updates ----------------------------------------------------------------------------------
 
-    async def commit(self, plans: Collection[Plan]) -> None:
-        """Store the set points of a client's write, and send them to the other gateways.
+    async def commit(self, plans: Collection[Plan], boot_time: float) -> None:
+        """Store the set points of a write that was planned at this `boot_time`, and share them.
 
         Raises:
             RefusedError: Saving failed, and a lease depends on the state file to be reverted. The
                 update is rolled back.
         """
-        points = {plan.point.key: plan.point for plan in plans}
+        step_s = self.boot_time - boot_time
+        points = {plan.point.key: plan.point.shift_clock(step_s) for plan in plans}
         before = {key: self._points[key] for key in points if key in self._points}
         self._points |= points
         if all(map(self._is_saved_renewal, plans)):
@@ -125,7 +127,8 @@ class SetPointStore:
             if not all(map(self._expires_on_device, leases)):
                 for key in points:
                     del self._points[key]
-                self._points |= before
+                step_s = self.boot_time - boot_time - step_s  # any step during the save
+                self._points |= {key: point.shift_clock(step_s) for key, point in before.items()}
                 text = f"can't save the lease to {self._path}: {error.strerror}"
                 raise RefusedError(DEVICE_FAILURE, text) from None
             self._dirty = True  # the next tick retries the save
