@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
+from heliograph.modboss.virtual import Refuse
 from heliograph.store import clock_correction
 from tests.apps.gateway.clock_steps import TIME_ERROR, change_stored_boot
 from tests.support.faulty_network import Host, faulty_network
@@ -23,19 +24,19 @@ SETTLED_S = 15
 SAFE = 6
 
 
-async def write_limit(gateway, value):
+async def write_limit(gateway, value, *, fails=False):
     async def write():
         async with modbus_client(gateway.proxy_port("pump")) as client:
             return await client.write_register(0, value)
 
     response = await Host("client").run(asyncio.create_task, write())
-    assert not response.isError()
+    assert response.isError() == fails
 
 
 @asynccontextmanager
-async def pair_with_a_lease(directory):
+async def pair_with_a_lease(directory, **rule):
     """Yield the device, the gateway that has leased its value, and the standby."""
-    settings = {"writes": {"limit": {"for": LEASE_S, "safe": SAFE}}}
+    settings = {"writes": {"limit": {"for": LEASE_S, "safe": SAFE, **rule}}}
     settings["groups"] = {"all": {"every": 3600}}
     seeds = {name: f"127.0.0.1:{free_port()}" for name in NAMES}
     async with AsyncExitStack() as stack:
@@ -90,3 +91,42 @@ async def test_standby_that_missed_an_operators_change_does_not_undo_it_after_a_
         await standby.start()
         await asyncio.sleep(30)
         assert device["limit"] == 99
+
+
+@virtual_time
+async def test_standby_does_not_feed_its_outdated_value_during_a_partition(tmp_path):
+    with faulty_network() as network:
+        async with pair_with_a_lease(tmp_path, repeats=True) as (device, active, _):
+            network.stall(*NAMES, PARTITION_S)
+            network.stall(*reversed(NAMES), PARTITION_S)
+            await write_limit(active, 10)
+            device.clear_log()
+            await asyncio.sleep(PARTITION_S + 30)
+            assert set(device.written) == {("limit", 10)}
+
+
+@virtual_time
+async def test_standby_does_not_feed_a_value_that_the_device_rejected(tmp_path):
+    async with pair_with_a_lease(tmp_path, repeats=True) as (device, active, _):
+        await asyncio.sleep(2)  # so that the write falls between two repeats
+        device.inject(Refuse(3), only="write", times=1)
+        await write_limit(active, 40, fails=True)
+        await active.stop()
+        device.clear_log()
+        await asyncio.sleep(LEASE_S)
+        assert set(device.written) == {("limit", 32), ("limit", SAFE)}
+
+
+@pytest.mark.parametrize("renews", [False, True])
+@virtual_time
+async def test_repeats_pause_after_a_failover_and_a_reset_until_renewal_or_expiry(tmp_path, renews):
+    async with pair_with_a_lease(tmp_path, repeats=True) as (device, active, standby):
+        await active.stop()
+        device["limit"] = 99
+        device.clear_log()
+        await asyncio.sleep(30)
+        assert device.written == []
+        if renews:
+            await write_limit(standby, 32)
+        await asyncio.sleep(15 if renews else 90)
+        assert device.written[-3:] == [("limit", 32 if renews else SAFE)] * 3
