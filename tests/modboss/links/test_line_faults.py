@@ -191,6 +191,57 @@ async def test_echo_does_not_confirm_a_write_after_noisy_responses(route, functi
                 await unit.write(*WRITES[function])
 
 
+# Over RTU, the first eight bytes of this request are also its response.
+SELF_CONFIRMING_WRITE = (HOLDING, 4100, [51456, 0])
+
+
+@every_route
+@pytest.mark.parametrize("stray_byte", [b"", b"\x00"])
+@pytest.mark.parametrize("knows_of_echo", [False, True])
+@virtual_time
+async def test_start_of_an_echo_does_not_confirm_a_write(route, stray_byte, knows_of_echo):
+    line = FaultyLine(route, TOLERATED_FAULTS["echo"])
+    async with line.open_unit() as unit:
+        if knows_of_echo:
+            await unit.read(HOLDING, 7, 1)
+        line.faults = [lambda request, _: split_bytes(stray_byte + request)]
+        with pytest.raises(ReplyTimeoutError):
+            await unit.write(*SELF_CONFIRMING_WRITE)
+
+
+@every_route
+@pytest.mark.parametrize("fault", ["none", "echo in fragments"])
+@virtual_time
+async def test_response_that_starts_its_request_confirms_it_after_echo_detection(route, fault):
+    async with FaultyLine(route, TOLERATED_FAULTS[fault]).open_unit() as unit:
+        await unit.read(HOLDING, 7, 1)
+        await unit.write(*SELF_CONFIRMING_WRITE)
+
+
+@every_route
+@virtual_time
+async def test_response_that_starts_its_request_is_only_doubted_once(route):
+    async with FaultyLine(route, TOLERATED_FAULTS["none"]).open_unit() as unit:
+        with pytest.raises(ReplyTimeoutError) as raised:
+            await unit.write(*SELF_CONFIRMING_WRITE)
+        assert raised.value.doubt
+        await unit.write(*SELF_CONFIRMING_WRITE)
+
+
+@every_route
+@pytest.mark.parametrize(("address", "count"), [(688, 1), (693, 2)])
+@virtual_time
+async def test_echo_that_resembles_a_frame_and_a_stray_byte_is_detected(route, address, count):
+    """For unit 4, these requests consist of a valid response with one register and a zero byte."""
+    echo = TOLERATED_FAULTS["echo in fragments"]
+    async with FaultyLine(route, echo, echo, only_echo).open_unit() as first_unit:
+        unit = first_unit.link.unit(4)
+        for _ in range(2):
+            assert await unit.read(HOLDING, address, count) == list(range(address, address + count))
+        with pytest.raises(ReplyTimeoutError):
+            await unit.write(*WRITES[6])
+
+
 @virtual_time
 async def test_stray_bytes_of_an_earlier_connection_do_not_rule_out_an_echo():
     stray_byte = surround(b"\x00")

@@ -84,6 +84,10 @@ class EchoFilter:
             return start + len(frame)
         return 0
 
+    def may_be_partial(self, data: bytes) -> bool:
+        """Return whether `data`, although it is a valid frame, may be the start of an echo."""
+        return any(frame != data and frame.startswith(data) for frame, _ in self._sent)
+
     def record_response(self, frame_size: int) -> None:
         """Record that the latest request got a response, after which no echo can follow."""
         if self.echoes is None or self.bytes_received != frame_size:

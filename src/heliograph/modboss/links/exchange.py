@@ -288,8 +288,10 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
                 buffer = buffer[echo:]
                 continue
             consumed, frame = self._frames.decode(buffer, self._last_request[:2])
-            if self.echo.echoes is None:
+            if self.echo.echoes is not False:
                 frame_size = 0 if frame is None else self._frames.frame_size(frame.pdu)
+                if frame is not None and self.echo.may_be_partial(buffer[consumed - frame_size :]):
+                    break
                 self.echo.record_noise(buffer[: consumed - frame_size])
             if frame is not None and len(frame.pdu) > 1:
                 self._handle_frame(frame, buffer[:consumed])
