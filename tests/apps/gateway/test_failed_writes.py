@@ -342,9 +342,26 @@ async def test_standby_feeds_the_confirmed_value_until_the_original_expiry(tmp_p
         assert device["limit"] == SAFE
 
 
+@pytest.mark.medium
+@pytest.mark.parametrize(("value", "repeats"), [(16, True), (SAFE, False)])
+@virtual_time
+async def test_lease_with_a_failed_write_logs_its_start_the_failure_and_its_end(
+    tmp_path, value, repeats
+):
+    with capture("gateway.write.*") as events:
+        async with charger(tmp_path, repeats=repeats) as (gateway, device, _):
+            await gateway.write("pump", limit=value)
+            await asyncio.sleep(22)
+            await fail(gateway, device, limit=8)
+            await asyncio.sleep(60)
+    assert outcomes(events) == ["done", "refused", "reverted"]
+
+
 # -- Clock steps ----------------------------------------------------------------------------------
 
-every_clock_step = pytest.mark.parametrize("step_s", [3600, -3600])
+every_clock_step = pytest.mark.parametrize(
+    "step_s", [3600, pytest.param(-3600, marks=pytest.mark.medium)]
+)
 
 
 @asynccontextmanager

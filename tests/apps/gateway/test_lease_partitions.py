@@ -2,16 +2,18 @@
 """Leases while two gateways can reach their device, but not each other."""
 
 import asyncio
+import time
 from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
-from heliograph.modboss.virtual import Refuse
+from heliograph.modboss.virtual import Delay, Refuse
 from heliograph.store import clock_correction
 from tests.apps.gateway.clock_steps import TIME_ERROR, change_stored_boot
 from tests.support.faulty_network import Host, faulty_network
 from tests.support.gateway import RunningGateway, modbus_client, proxy_entry, serve_device
 from tests.support.ports import free_port
+from tests.support.shared_line import WRITE_REGISTER, call_proxy
 from tests.support.virtual_time import virtual_time
 
 pytestmark = pytest.mark.medium
@@ -21,6 +23,7 @@ NAMES = ("g1@127.0.0.1", "g2@127.0.0.1")
 LEASE_S = 120
 PARTITION_S = 60
 SETTLED_S = 15
+SLOW_WRITE_S = 25
 SAFE = 6
 
 
@@ -38,6 +41,7 @@ async def pair_with_a_lease(directory, **rule):
     """Yield the device, the gateway that has leased its value, and the standby."""
     settings = {"writes": {"limit": {"for": LEASE_S, "safe": SAFE, **rule}}}
     settings["groups"] = {"all": {"every": 3600}}
+    settings["timeout"] = SLOW_WRITE_S + 5
     seeds = {name: f"127.0.0.1:{free_port()}" for name in NAMES}
     async with AsyncExitStack() as stack:
         serving = stack.enter_async_context(serve_device(directory, DEVICE_FILE, **settings))
@@ -115,6 +119,24 @@ async def test_standby_does_not_feed_a_value_that_the_device_rejected(tmp_path):
         device.clear_log()
         await asyncio.sleep(LEASE_S)
         assert set(device.written) == {("limit", 32), ("limit", SAFE)}
+
+
+@virtual_time
+async def test_standby_that_reconnects_during_a_write_learns_of_its_rejection(tmp_path):
+    with faulty_network() as network:
+        async with pair_with_a_lease(tmp_path, repeats=True) as (device, active, _):
+            network.stall(*NAMES, 30)
+            network.stall(*reversed(NAMES), 30)
+            await asyncio.sleep(22)
+            device.inject(Delay(SLOW_WRITE_S), Refuse(3), only="write", times=1)
+            request = call_proxy(active.proxy_port("pump"), 1, WRITE_REGISTER, 0, 40)
+            started_at = time.monotonic()
+            assert await Host("client").run(asyncio.create_task, request) is None
+            assert time.monotonic() - started_at >= SLOW_WRITE_S
+            await asyncio.sleep(1)
+            await active.stop()
+            await asyncio.sleep(65)
+            assert set(device.written) == {("limit", 32), ("limit", SAFE)}
 
 
 @pytest.mark.parametrize("renews", [False, True])
