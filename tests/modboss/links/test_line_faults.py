@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from typing import Any
@@ -220,12 +221,34 @@ async def test_response_that_starts_its_request_confirms_it_after_echo_detection
 
 @every_route
 @virtual_time
-async def test_response_that_starts_its_request_is_only_doubted_once(route):
-    async with FaultyLine(route, TOLERATED_FAULTS["none"]).open_unit() as unit:
-        with pytest.raises(ReplyTimeoutError) as raised:
-            await unit.write(*SELF_CONFIRMING_WRITE)
-        assert raised.value.doubt
+async def test_response_that_starts_its_request_is_only_delayed_once(route):
+    line = FaultyLine(route, TOLERATED_FAULTS["none"])
+    async with line.open_unit() as unit:
         await unit.write(*SELF_CONFIRMING_WRITE)
+        started_at = time.monotonic()
+        await unit.write(*SELF_CONFIRMING_WRITE)
+
+        assert time.monotonic() - started_at < unit.link.transport.timeout
+    assert line.writes == [16, 16]
+
+
+@every_route
+@virtual_time
+async def test_read_whose_response_starts_its_request_succeeds(route):
+    response = rtu_frame(b"\x03\x02\xb0\x00", unit=4)
+    async with FaultyLine(route, lambda *_: [response]).open_unit() as first_unit:
+        for _ in range(2):
+            assert await first_unit.link.unit(4).read(HOLDING, 688, 1) == [0xB000]
+
+
+@every_route
+@virtual_time
+async def test_cut_echo_does_not_confirm_a_write_on_a_line_that_echoes(route):
+    faults = TOLERATED_FAULTS["echo"], lambda request, _: [request[:8]]
+    async with FaultyLine(route, *faults).open_unit() as unit:
+        await unit.read(HOLDING, 7, 1)
+        with pytest.raises(ReplyTimeoutError):
+            await unit.write(*SELF_CONFIRMING_WRITE)
 
 
 @every_route

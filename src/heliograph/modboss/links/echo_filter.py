@@ -3,7 +3,7 @@
 
 Some write responses are identical to the request, so an echo would appear to confirm a write even
 if the device is off. Noise before a response may be a damaged echo, so the line is only considered
-free of echoes if there is none, or if consecutive responses have no more than a few stray bytes.
+free of echoes if a response has no noise, or if two consecutive ones have at most two stray bytes.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class EchoFilter:
             return start + len(frame)
         return 0
 
-    def may_be_partial(self, data: bytes) -> bool:
+    def may_be_partial_echo(self, data: bytes) -> bool:
         """Return whether `data`, although it is a valid frame, may be the start of an echo."""
         return any(frame != data and frame.startswith(data) for frame, _ in self._sent)
 

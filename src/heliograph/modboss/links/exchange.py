@@ -290,9 +290,10 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             consumed, frame = self._frames.decode(buffer, self._last_request[:2])
             if self.echo.echoes is not False:
                 frame_size = 0 if frame is None else self._frames.frame_size(frame.pdu)
-                if frame is not None and self.echo.may_be_partial(buffer[consumed - frame_size :]):
-                    break
-                self.echo.record_noise(buffer[: consumed - frame_size])
+                frame_start = consumed - frame_size
+                if frame is not None and self.echo.may_be_partial_echo(buffer[frame_start:]):
+                    break  # hold it back until more bytes arrive, or until the timeout
+                self.echo.record_noise(buffer[:frame_start])
             if frame is not None and len(frame.pdu) > 1:
                 self._handle_frame(frame, buffer[:consumed])
             else:
@@ -369,6 +370,12 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         if time.monotonic() < deadline:
             self._set_timer(deadline)
             return
+        _, held_frame = self._frames.decode(self._buffer, self._last_request[:2])
+        if held_frame is not None and not self.echo.echoes:  # it didn't continue as an echo
+            raw, self._buffer = self._buffer, b""
+            self._handle_frame(held_frame, raw)
+            if self._on_done is None:
+                return
         if not isinstance(self._endpoint, Udp):
             self.echo.record_timeout()
         self._fail(self._diagnose_timeout())
