@@ -454,6 +454,44 @@ async def test_clock_step_during_a_failing_first_write_does_not_move_the_safe_va
             assert written(device) == [SAFE]
 
 
+@pytest.mark.medium
+@every_clock_step
+@virtual_time
+async def test_clock_step_during_a_save_does_not_move_the_standbys_expiry(
+    tmp_path, monkeypatch, step_s
+):
+    save = SetPointStore._save
+
+    async def save_slowly(store):
+        monkeypatch.undo()
+        await asyncio.sleep(2)
+        await save(store)
+
+    names = ["g1@127.0.0.1", "g2@127.0.0.1"]
+    async with (
+        serve_device(tmp_path, DEVICE_FILE, writes={"limit": LEASE}, **SETTINGS) as (device, entry),
+        run_cluster(tmp_path, dict.fromkeys(names, entry)) as gateways,
+    ):
+        await asyncio.sleep(10)
+        [active] = [
+            running
+            for running in gateways.values()
+            if "state" in running.gateway.state()["devices"]["pump"]
+        ]
+        monkeypatch.setattr(SetPointStore, "_save", save_slowly)
+        started_at = time.monotonic()
+        request = asyncio.create_task(active.write("pump", limit=8))
+        await asyncio.sleep(0.5)
+        with wall_clock_step(step_s):
+            await request
+            await asyncio.sleep(3)
+            await active.stop()
+            await asyncio.sleep(started_at + 58 - time.monotonic())
+            assert device["limit"] == 8
+            await asyncio.sleep(5)
+            assert device["limit"] == SAFE
+
+
 # -- Bad readings ---------------------------------------------------------------------------------
 
 

@@ -104,14 +104,18 @@ class SetPointStore:
     # -- Updates ----------------------------------------------------------------------------------
 
     async def commit(self, plans: Collection[Plan], boot_time: float) -> None:
-        """Store the set points of a write that was planned at this `boot_time`, and share them.
+        """Store the set points of a client's write, and send them to the other gateways.
+
+        Args:
+            plans: The planned set points.
+            boot_time: The store's `boot_time` when they were planned.
 
         Raises:
             RefusedError: Saving failed, and a lease depends on the state file to be reverted. The
                 update is rolled back.
         """
-        step_s = self.boot_time - boot_time
-        points = {plan.point.key: plan.point.shift_clock(step_s) for plan in plans}
+        points = self._follow_clock({plan.point.key: plan.point for plan in plans}, boot_time)
+        boot_time = self.boot_time
         before = {key: self._points[key] for key in points if key in self._points}
         self._points |= points
         if all(map(self._is_saved_renewal, plans)):
@@ -127,15 +131,20 @@ class SetPointStore:
             if not all(map(self._expires_on_device, leases)):
                 for key in points:
                     del self._points[key]
-                step_s = self.boot_time - boot_time - step_s  # any step during the save
-                self._points |= {key: point.shift_clock(step_s) for key, point in before.items()}
+                restored = self._follow_clock(before, boot_time)
+                self._points |= restored
                 text = f"can't save the lease to {self._path}: {error.strerror}"
                 raise RefusedError(DEVICE_FAILURE, text) from None
             self._dirty = True  # the next tick retries the save
         else:
-            self._committed |= points
-        for point in points.values():
+            self._committed |= self._follow_clock(points, boot_time)
+        for point in self._follow_clock(points, boot_time).values():
             self._send(point)
+
+    def _follow_clock(self, points: dict[Key, SetPoint], boot_time: float) -> dict[Key, SetPoint]:
+        """Shift copies of set points by the clock steps since the store had this `boot_time`."""
+        self.now()
+        return {key: point.shift_clock(self.boot_time - boot_time) for key, point in points.items()}
 
     def _is_saved_renewal(self, plan: Plan) -> bool:
         """Return whether this value and most of its lease have been saved and shared already."""
