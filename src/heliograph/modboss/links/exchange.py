@@ -372,9 +372,11 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
             return
         _, held_frame = self._frames.decode(self._buffer, self._last_request[:2])
         if held_frame is not None and not self.echo.echoes:  # it didn't continue as an echo
-            raw, self._buffer = self._buffer, b""
+            responses = self.responses
+            raw = self._buffer
+            self._buffer = b""
             self._handle_frame(held_frame, raw)
-            if self._on_done is None:
+            if self.responses > responses:
                 return
         if not isinstance(self._endpoint, Udp):
             self.echo.record_timeout()
