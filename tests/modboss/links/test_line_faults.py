@@ -23,13 +23,14 @@ from heliograph.modboss.links import function_codes as fc
 from tests.modboss.links.support import DROP, FakeBusDevice, rtu_frame
 from tests.modboss.support import stream_server
 from tests.support.timeouts import WAIT_TIMEOUT_S
-from tests.support.virtual_time import real_time, virtual_time
+from tests.support.virtual_time import is_virtual, real_time, virtual_time
 
 LineFault = Callable[[bytes, bytes], list[bytes]]
 """Takes a request and its response, and returns the chunks that the client receives."""
 
 HOLDING = "holding_register"
 CHUNK_INTERVAL_S = 0.001
+VIRTUAL_TIMEOUT_S = 1  # well below the minute after which a link considers a response lost
 WRITES: dict[int, tuple[Any, ...]] = {
     5: ("coil", 1, 1),
     6: (HOLDING, 1, 60),
@@ -87,7 +88,8 @@ class FaultyLine(FakeBusDevice):
 
     @asynccontextmanager
     async def open_unit(self, **link_options: Any) -> AsyncIterator[Unit]:
-        async with self.serve() as transport, Link(transport, **link_options) as link:
+        timeout_s = VIRTUAL_TIMEOUT_S if is_virtual() else WAIT_TIMEOUT_S
+        async with self.serve(timeout_s) as transport, Link(transport, **link_options) as link:
             yield link.unit()
             self._send = lambda _: None  # a trailing chunk may outlast the port
 
@@ -228,7 +230,7 @@ async def test_response_that_starts_its_request_is_only_delayed_once(route):
         started_at = time.monotonic()
         await unit.write(*SELF_CONFIRMING_WRITE)
 
-        assert time.monotonic() - started_at < unit.link.transport.timeout
+        assert time.monotonic() - started_at < VIRTUAL_TIMEOUT_S
     assert line.writes == [16, 16]
 
 
