@@ -51,7 +51,7 @@ def execute_everything(document: Document, telemetry: Telemetry, handles: object
     # Use enough variants to emit each value of the longest enumeration.
     variants = max(_MIN_VARIANTS, *(len(field.values) for field in document.fields.values()))
     # The events that end a series come first, so that every gauge has a value afterward.
-    endings = {name for metric in document.metrics.values() for name in metric.ended_by}
+    endings = {name for metric in document.metrics.values() for name in metric.removed_by}
     for event in sorted(document.events.values(), key=lambda event: event.name not in endings):
         if event.kind == "point" and event.alias_of is None:
             for variant in range(variants):
