@@ -246,6 +246,14 @@ def test_peer_table_omits_expired_peers_but_not_those_of_a_silent_service(store)
     }
 
 
+def test_subject_with_only_gauges_disappears_when_it_expires(store):
+    document = farm()
+    gauge = replace(document.metrics["farm.heat"], expired_by=("farm.removed",))
+    store.write([heat("1"), heat("2", minutes=range(20))])
+
+    assert pumps(store, replace(document, metrics={gauge.name: gauge})) == [("OK", "1")]
+
+
 def test_subject_has_the_worst_state_of_its_checks(store):
     store.write([heat("1", hot_from=28), runs("1", error_type="OSError")])
 
