@@ -13,6 +13,7 @@ from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Final, Self
 
+from heliograph._util.content_encoding import compress_if_accepted
 from heliograph.apps.asgi_server import Receive, Scope, Send, respond
 from heliograph.apps.endpoint import Endpoint
 
@@ -65,7 +66,10 @@ class HealthServer(Endpoint):
                 status = HTTPStatus.SERVICE_UNAVAILABLE
         elif path == "/metrics" and self._metrics is not None:
             # Rendering thousands of series is slow, and must not delay the polling of devices.
-            body = await asyncio.to_thread(self._metrics)
+            text = await asyncio.to_thread(self._metrics)
+            accepted = dict(scope["headers"]).get(b"accept-encoding", b"").decode("latin-1")
+            body, encoding = await asyncio.to_thread(compress_if_accepted, text, accepted)
+            headers |= {"Vary": "Accept-Encoding", **encoding}
             content_type = _PROMETHEUS_CONTENT_TYPE
         else:
             status = HTTPStatus.NOT_FOUND

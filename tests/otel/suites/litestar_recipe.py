@@ -6,13 +6,18 @@ Only the environment of `make suites` has Litestar, so this file is named to esc
 
 from __future__ import annotations
 
+import gzip
 import json
 import shutil
 
 import pytest
+from litestar import Litestar, asgi
+from litestar.config.compression import CompressionConfig
 
+from heliograph import web
 from tests.support.processes import EXAMPLES
 from tests.support.waiting import wait_until
+from tests.web.asgi_client import call_asgi, http_scope
 from tests.web.page.page_server import PageServer
 
 COMMAND = ["uvicorn", "litestar_service:app", "--workers", "2", "--port", "0"]
@@ -43,3 +48,17 @@ def test_recipe_reports_routes_and_exceptions(tmp_path):
         assert not failure["possible_cause"]
 
         assert b"/orders/" not in service.get("/telemetry/metrics")
+
+
+@pytest.mark.parametrize("compression", [None, CompressionConfig("gzip", minimum_size=1)])
+def test_metrics_are_compressed_exactly_once(compression):
+    mounted = asgi("/telemetry", is_mount=True, copy_scope=True)(web.asgi())
+    app = Litestar([mounted], compression_config=compression, logging_config=None)
+    scope = http_scope(
+        "/telemetry/metrics", headers=[(b"accept-encoding", b"gzip")], query_string=b""
+    )
+
+    status, headers, body = call_asgi(app, scope)
+
+    assert (status, headers["content-encoding"]) == (200, "gzip")
+    assert gzip.decompress(body).startswith(b"# ")
