@@ -19,7 +19,7 @@ import pytest
 
 from heliograph._util.randomness import rng
 from heliograph.otel import Backoff
-from heliograph.otel.delivery import export_thread
+from heliograph.otel.delivery import batched_requests, export_thread
 from heliograph.otel.delivery.batched_requests import Encoder, encode
 from heliograph.otel.delivery.delivery_policy import (
     REQUEST_BUDGET_BYTES,
@@ -276,6 +276,40 @@ def test_item_above_the_budget_is_sent_alone(simulation):
     assert not simulation.missing()
     large = [attempt for attempt in simulation.attempts if attempt.size > REQUEST_BUDGET_BYTES]
     assert [attempt.numbers for attempt in large] == [[oversized]]
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("buffer", ["memory"])
+def test_only_the_first_batch_above_the_budget_is_encoded_twice(simulation, monkeypatch):
+    encoded = []
+
+    def counting_encode(signal, batch):
+        encoded.append(len(batch))
+        return encode(signal, batch)
+
+    monkeypatch.setattr(batched_requests, "encode", counting_encode)
+    for _ in range(3):  # each round ends with a small batch, which must not raise the limit
+        simulation.emit(3 * BATCH_SIZE + 1, REQUEST_BUDGET_BYTES // 40)
+        simulation.run(5)
+
+    assert simulation.accepted() == list(range(1, simulation.emitted + 1))
+    assert sum(encoded) == simulation.emitted + BATCH_SIZE
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("buffer", ["memory"])
+@pytest.mark.parametrize(("count", "size"), [(1, 2 * REQUEST_BUDGET_BYTES), (BATCH_SIZE, 100_000)])
+def test_batch_size_recovers_after_large_items(simulation, count, size):
+    simulation.emit(5)
+    simulation.emit(count, size)
+    simulation.run(5)
+    simulation.emit(4 * BATCH_SIZE)
+    simulation.run(5)
+    simulation.emit(BATCH_SIZE)
+    simulation.run(5)
+
+    assert not simulation.missing()
+    assert len(simulation.attempts[-1].numbers) == BATCH_SIZE
 
 
 @pytest.mark.medium
