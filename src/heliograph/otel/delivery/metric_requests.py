@@ -131,6 +131,8 @@ def _buckets(number: int, offset: int, counts: Sequence[int]) -> bytes:
 
 
 def _exemplars(number: int, point: Point) -> bytes:
+    if not point.exemplars:
+        return b""
     return b"".join(
         message(
             number,
@@ -145,6 +147,8 @@ def _exemplars(number: int, point: Point) -> bytes:
 
 
 def _attributes(number: int, attributes: Mapping[str, Any]) -> bytes:
+    if not attributes:  # as for most exemplars
+        return b""
     return attribute_fields(number, {str(key): attributes[key] for key in attributes})
 
 
