@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import pickle
+from itertools import permutations
 from types import ModuleType
 
 import pytest
@@ -16,6 +17,7 @@ from tests.support.exporting import run_script
 from tests.support.processes import REPOSITORY
 from tests.support.standalone import import_standalone
 
+FAILURE = "telemetry.handler.failure"
 ORCHARD = """
 catalog: orchard
 version: 1.0.0
@@ -71,6 +73,34 @@ def test_catalog_decides_which_keywords_are_measurements(orchard, emitted):
 
     measurements = {"weight": 2.5, "count": 3, "wage": 900, "duration": 7}
     assert emitted == [("orchard.picked", measurements, {"row": 4})]
+
+
+@pytest.mark.parametrize("keys", list(permutations(["weight", "count", "row", "class"])))
+def test_fields_keep_the_order_of_the_keywords(orchard, emitted, keys):
+    orchard.PICKED(**dict.fromkeys(keys, 1))
+
+    [(_, measurements, metadata)] = emitted
+    assert list(measurements) == [key for key in keys if key in {"weight", "count"}]
+    assert list(metadata) == [key for key in keys if key in {"row", "class"}]
+
+
+def test_only_measurement_may_be_omitted(orchard, emitted):
+    orchard.PRUNED()
+
+    assert emitted == [("orchard.pruned", {}, {})]
+
+
+def test_failing_handler_affects_neither_the_caller_nor_other_handlers(orchard, record, calls):
+    failures = []
+    with (
+        heliograph.attach("failing", orchard.PICKED, lambda *_: 1 / 0),
+        heliograph.attach("recording", orchard.PICKED, record),
+        heliograph.attach("failures", FAILURE, lambda *event: failures.append(event[2])),
+    ):
+        orchard.PICKED(weight=2.5, row=4)
+
+    assert [call[:3] for call in calls] == [("orchard.picked", {"weight": 2.5}, {"row": 4})]
+    assert [failure["handler_id"] for failure in failures] == ["failing"]
 
 
 def test_event_without_fields_takes_no_arguments(orchard, emitted):
