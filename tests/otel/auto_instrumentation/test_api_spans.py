@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable
+from itertools import product
 from typing import Any
 from unittest.mock import Mock
 from warnings import catch_warnings
@@ -19,18 +20,23 @@ from opentelemetry.sdk.trace.sampling import (
     ALWAYS_ON,
     DEFAULT_ON,
     Decision,
+    ParentBased,
+    ParentBasedTraceIdRatio,
     Sampler,
     SamplingResult,
+    TraceIdRatioBased,
 )
 from opentelemetry.trace import (
     INVALID_SPAN_CONTEXT,
     Link,
+    NonRecordingSpan,
     SpanContext,
     SpanKind,
     Status,
     StatusCode,
     TraceFlags,
     TraceState,
+    use_span,
 )
 
 from heliograph.otel.auto_instrumentation.providers import _LoggerProvider, _Tracers
@@ -163,6 +169,33 @@ def test_sampler_attributes_are_merged_with_the_spans(added: dict[str, str] | No
     provider.get_tracer("library").start_span("bake", attributes={"oven": "left"}).end()
 
     assert dict(taken[0].attributes) == {"oven": "left"} | (added or {})
+
+
+@pytest.mark.parametrize(
+    "sampler",
+    [
+        ParentBasedTraceIdRatio(0),
+        ParentBasedTraceIdRatio(1),
+        ParentBased(ALWAYS_ON, remote_parent_sampled=ALWAYS_OFF),
+        ParentBased(ALWAYS_OFF, remote_parent_not_sampled=ALWAYS_ON),
+        ParentBased(ALWAYS_ON, local_parent_sampled=ALWAYS_OFF),
+        ParentBased(ALWAYS_OFF, local_parent_not_sampled=ALWAYS_ON),
+        TraceIdRatioBased(0),
+    ],
+    ids=lambda sampler: sampler.get_description(),
+)
+def test_child_is_sampled_as_by_the_sdk(sampler: Sampler) -> None:
+    def start_child(provider, parent):
+        with use_span(NonRecordingSpan(parent)):
+            child = provider.get_tracer("library").start_span("child")
+        context = child.get_span_context()
+        return child.is_recording(), context.trace_id, context.trace_flags, context.trace_state
+
+    provider, _ = ours(sampler)
+    sdk = TracerProvider(sampler, shutdown_on_exit=False)
+    for is_remote, flags in product([False, True], [0, TraceFlags.SAMPLED]):
+        parent = SpanContext(1, 2, is_remote, TraceFlags(flags), TraceState([("vendor", "1")]))
+        assert start_child(provider, parent) == start_child(sdk, parent), parent
 
 
 def test_application_processors_receive_sdk_spans() -> None:
