@@ -182,6 +182,21 @@ def test_named_tuple_that_is_no_url_stays_a_list(send, application):
     assert last_span(application).attributes["depot.settings"] == '["mq", 5672]'
 
 
+def test_named_tuple_with_an_unprintable_item_is_exported(collector):
+    class Detached:
+        def __repr__(self):
+            raise RuntimeError("the session is closed")
+
+    class Row(NamedTuple):
+        number: int
+        order: Detached
+
+    with exporting(collector, DEPOT) as app:
+        app.telemetry.execute("depot.closed", {}, {"broker": Row(7, Detached())})
+
+    assert collector.log("depot.closed").attributes["depot.broker"] == '[7, "<Detached>"]'
+
+
 @pytest.mark.security
 @pytest.mark.parametrize("wrap", [str, lambda text: [text]])
 def test_password_at_the_length_limit_is_redacted_before_truncation(send, application, wrap):
