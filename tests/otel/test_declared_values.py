@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import tracemalloc
 from contextlib import suppress
 from enum import Enum
 from pathlib import PurePosixPath
@@ -205,6 +206,20 @@ def test_password_at_the_length_limit_is_redacted_before_truncation(send, applic
             pass
 
         assert "app:" not in last_span(application).attributes["depot.settings"]
+
+
+def test_long_string_is_only_scanned_as_far_as_it_is_exported(collector):
+    page = f"<a href={BROKER}> " * 50_000
+    with exporting(collector, DEPOT) as app:
+        tracemalloc.start()
+        app.telemetry.execute("depot.closed", {}, {"broker": page})
+        _, peak_bytes = tracemalloc.get_traced_memory()
+        tracemalloc.stop()
+
+    attributes = collector.log("depot.closed").attributes
+    assert attributes["depot.broker"] == page.replace(BROKER, REDACTED_BROKER)[:4096]
+    assert attributes["heliograph.truncated"] == ["depot.broker"]
+    assert peak_bytes < len(page)
 
 
 def test_series_that_only_differ_in_their_password_are_merged(send, application):
