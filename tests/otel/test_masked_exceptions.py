@@ -809,6 +809,29 @@ log_failure(987654)
 
 
 @pytest.mark.security
+@pytest.mark.thorough
+def test_standard_value_is_masked_in_a_record_without_the_exception(collector):
+    script = """
+import datetime, decimal, enum, uuid
+
+class Name(str):
+    pass
+
+Ward = enum.Enum("Ward", "ONCOLOGY")
+born = datetime.date(1980, 2, 3)
+for value in born, uuid.uuid4(), decimal.Decimal("1234.56"), Name(PATIENT), Ward.ONCOLOGY:
+    with heliograph.span("clinic.lookup", dict(patient=value)):
+        try:
+            raise ValueError(value)
+        except ValueError as error:
+            log.error(f"failed: {error}")
+"""
+    run_script(SCRIPT + script, export_to=collector)
+
+    assert [log.body for log in logged(collector)] == ["failed: ***"] * 5
+
+
+@pytest.mark.security
 def test_inner_span_masks_the_values_of_the_spans_that_enclose_it(app, collector):
     with (
         app.telemetry.span("clinic.lookup", {"patient": PATIENT}),

@@ -17,6 +17,7 @@ import weakref
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
+from enum import Enum
 from typing import Any, Final, NamedTuple
 
 from heliograph import Error
@@ -26,11 +27,13 @@ from heliograph._core.spans import sensitive_values_of_open_spans
 from heliograph.catalog.bound_redaction import shared_redactor
 from heliograph.otel.recording.lazy_values import INERT_TYPES, is_reading, read_guarded
 from heliograph.otel.recording.value_masks import MAX_CHARACTERS, Mask, create_mask, texts_to_mask
+from heliograph.plain import STRINGIFIED_TYPES
 
 _MAX_EXCEPTIONS: Final = 10_000
 _MAX_LONG_VALUES: Final = 16  # of one exception; beyond that, all lines are masked
 _MAX_LOGGED_DEPTH: Final = 3  # reaches into a list of pairs in a record's arguments
-_PLAIN_TYPES: Final = INERT_TYPES | {dict, list, tuple, set}
+_SCALAR_TYPES: Final = (*INERT_TYPES, *STRINGIFIED_TYPES, Enum)
+_CONTAINER_TYPES: Final = frozenset({dict, list, tuple, set})  # a subclass may be lazy
 _EVERY_LINE: Final = Mask(key=0, clean_lines=frozenset())
 
 
@@ -82,7 +85,11 @@ def sensitive_texts(*exceptions: object) -> Sequence[str]:
     values = sensitive_values_of_open_spans()
     if values and all(exception is None for exception in exceptions):
         # Reading an object can run a query, which a record without an exception shouldn't cause.
-        values = [value for value in values if type(value) in _PLAIN_TYPES]
+        values = [
+            value
+            for value in values
+            if type(value) in _CONTAINER_TYPES or issubclass(type(value), _SCALAR_TYPES)
+        ]
     values += _sensitive_bound_values()
     if not (values or _remembered) or not (chain := _chain_of([*exceptions, sys.exception()])):
         return ()
