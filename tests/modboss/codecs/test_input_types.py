@@ -20,6 +20,7 @@ class Supply(Schema):
     current = holding_register(3, "uint16", scale=0.1, maximum=0.1, mode="rw")
     power = holding_register(4, "float32", mode="rw")
     count = holding_register(6, "uint16", mode="rw")
+    energy = holding_register(7, "uint32", scale=0.5, mode="rw")
 
 
 class Switch(enum.IntEnum):
@@ -55,6 +56,12 @@ def test_boolean_rejects_other_values(value):
 def test_numpy_float_is_encoded_as_its_shortest_decimal_form(name, value, kind):
     mapping = Supply.mappings[name]
     assert mapping.encode(kind(str(value))) == mapping.encode(value)
+
+
+@pytest.mark.parametrize("value", [numpy.float16(4112), numpy.float32(2**30)], ids=repr)
+def test_whole_numpy_float_is_encoded_exactly(value):
+    mapping = Supply.mappings["energy"]
+    assert mapping.encode(value) == mapping.encode(int(value))
 
 
 @pytest.mark.parametrize(
