@@ -51,3 +51,12 @@ def test_incomplete_frame_is_not_decoded(
     truncated = encoded[: data.draw(st.integers(0, len(encoded) - 1))]
 
     assert frames(framing, response_size).decode(truncated, (unit, pdu[0])) == (0, None)
+
+
+@pytest.mark.parametrize("pdu", ["1001cc0002", "0680020001", "034001" + "00" * 63])
+def test_stray_byte_before_a_response_of_unit_255_is_skipped(pdu: str) -> None:
+    framer = frames("rtu", response_size)
+    response = bytes.fromhex(pdu)
+    data = b"\xff" + framer.encode(255, 0, response)  # its first five bytes have a valid CRC too
+
+    assert framer.decode(data, (255, response[0])) == (len(data), Frame(255, 0, response))

@@ -155,7 +155,7 @@ def response_size(pdu: bytes) -> int:
     """Return the expected length of a partly received response PDU, or 0 for an unknown code."""
     function = pdu[0]
     if function > fc.EXCEPTION_BIT:
-        return 2
+        return 0 if function == 0xFF else 2  # 0xFF is unit 255 after a stray byte
     if function in fc.READS or function == fc.READ_WRITE_MULTIPLE_REGISTERS:
         return 2 + pdu[1]
     if function == fc.READ_DEVICE_IDENTIFICATION:
