@@ -59,7 +59,7 @@ class Baseline:
 
     name: str
     side: Side
-    threshold: float
+    threshold: float | None
 
 
 @dataclass(frozen=True)

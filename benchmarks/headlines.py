@@ -23,6 +23,7 @@ _SPAN = "CPU time of a span and its histogram"
 _SDK_SPAN = "hand-written SDK span"
 _SDK_HISTOGRAM = "hand-written SDK span and histogram"
 _THREE_SIGNALS = "OpenTelemetry SDK, three signals"
+_WITH_LABELS = "prometheus_client, labels()"
 
 
 def _span_rows(label: str, case: str, baseline: str, *, in_readme: bool = False) -> list[Headline]:
@@ -39,6 +40,9 @@ HEADLINES = (
         "blinker, 1 receiver",
         in_readme=True,
     ),
+    Headline("Increment a counter", "increment a counter", _WITH_LABELS, in_readme=True),
+    Headline("The same, in 8 threads", "increment a counter in 8 threads", _WITH_LABELS),
+    Headline("Set a gauge", "set a gauge", _WITH_LABELS),
     *_span_rows(
         "Export a span and its histogram", f"{_SPAN}, configure()", _SDK_HISTOGRAM, in_readme=True
     ),

@@ -32,6 +32,27 @@ WARMUP_ROUNDS = 2  # the first two exports do work that later ones don't
 COUNTED_ROUNDS = 2
 TIMEOUT_S = 900
 
+METRICS_CATALOG = """
+catalog: shop
+version: 1.0.0
+brief: A shop
+fields:
+  method: {type: string, brief: Payment method}
+  amount: {type: int, unit: "{cent}", brief: Amount}
+events:
+  shop.visited: {brief: A visit, metadata: [method], log: false}
+  shop.paid: {brief: A payment, measurements: [amount], metadata: [method], log: false}
+metrics:
+  shop.visits: {brief: Visits, instrument: counter, event: shop.visited, tags: [method]}
+  shop.amount:
+    brief: Amounts
+    instrument: histogram
+    event: shop.paid
+    measurement: amount
+    buckets: [100, 1000, 10000]
+    tags: [method]
+"""
+
 Flush = Callable[[], None]
 StartSpan = Callable[[str, dict[str, Any]], AbstractContextManager[object]]
 
@@ -239,6 +260,19 @@ async def failing_spans() -> None:
     await count("failing catalog span, configure()", read, flush)
 
 
+async def metric_events() -> None:
+    from heliograph.catalog import load_text
+    from heliograph.catalog.outputs import python
+
+    module: dict[str, Any] = {}
+    exec(python.render(load_text(METRICS_CATALOG)), module)
+    visited, paid = module["VISITED"], module["PAID"]
+    configure()
+    assert visited.handlers, "the bridge didn't find the catalog"
+    await count("counter, by calling the handle", lambda: visited(method="card"))
+    await count("histogram, by calling the handle", lambda: paid(amount=1250, method="card"))
+
+
 async def with_instrument() -> None:
     from opentelemetry.sdk._logs import LoggerProvider
     from opentelemetry.sdk._logs.export import BatchLogRecordProcessor, InMemoryLogRecordExporter
@@ -302,6 +336,7 @@ GROUPS = {
     "configure": with_configure,
     "failures": failing_spans,
     "instrument": with_instrument,
+    "metrics": metric_events,
     "no-handlers": without_handlers,
     "sdk": with_sdk,
 }

@@ -64,3 +64,16 @@ def test_both_sides_of_a_span_benchmark_export_the_same_items(scenario):
 
     assert (len(spans), len(logs)) == (1, int(scenario.fails))
     assert (spans, logs, metrics) == export_one_span(with_sdk, scenario)
+
+
+def test_metrics_are_compared_with_both_forms_of_prometheus_client():
+    arguments = ["--only", "metric_events", "--rounds", "1", "--share", "0.001", "--json"]
+    done = run_module("benchmarks", *arguments)
+
+    assert done.returncode == 0, done.stderr
+    rows = json.loads(done.stdout)["metric_events"]["rows"]
+    goals = {(row["case"], row["baseline"]): row["threshold"] for row in rows}
+    assert goals["increment a counter", "prometheus_client, labels()"] == 1.1
+    assert goals["increment a counter", "prometheus_client, pre-bound child"] is None
+    assert goals["increment a counter in 8 threads", "prometheus_client, labels()"] == 1.5
+    assert goals["scrape 1,000 histogram series: bytes sent", "prometheus_client"] == 1.3

@@ -1,0 +1,174 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Compare metrics with prometheus_client's, as each library's documentation writes them.
+
+heliograph's side calls the handles of a generated module after `otel.configure()`. Each metric has
+two tags. prometheus_client looks up its labels in every call, or once in advance, which is called a
+pre-bound child. The scrapes call each library's WSGI application with the headers that Prometheus
+sends. prometheus_client's `_created` series are disabled, because heliograph has none.
+"""
+
+from __future__ import annotations
+
+import gzip
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from itertools import repeat
+from typing import Any
+
+import prometheus_client
+
+from benchmarks.harness import Baseline, Case, Effort, Row, Side, measure
+from heliograph import otel, web
+from heliograph.catalog import load_text
+from heliograph.catalog.outputs import python
+
+__all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
+
+TITLE = "Metrics"
+DISTRIBUTIONS = ("prometheus_client",)
+
+THREADS = 8
+SCRAPED_SERIES = 1000
+BUCKETS = [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0]
+CATALOG = f"""
+catalog: depot
+version: 1.0.0
+brief: A depot
+fields:
+  route: {{type: string, brief: Route}}
+  method: {{type: string, brief: Method}}
+  value: {{type: float, unit: s, brief: Value}}
+events:
+  depot.called: {{brief: A call, metadata: [route, method], log: false}}
+  depot.lagged: {{brief: A lag, measurements: [value], metadata: [route, method], log: false}}
+  depot.waited: {{brief: A wait, measurements: [value], metadata: [route, method], log: false}}
+metrics:
+  depot.calls: {{brief: Calls, instrument: counter, event: depot.called, tags: [route, method]}}
+  depot.lag:
+    brief: Lag
+    instrument: gauge
+    event: depot.lagged
+    measurement: value
+    tags: [route, method]
+  depot.wait:
+    brief: Wait
+    instrument: histogram
+    event: depot.waited
+    measurement: value
+    buckets: {BUCKETS}
+    tags: [route, method]
+"""
+SCRAPE_REQUEST = {
+    "REQUEST_METHOD": "GET",
+    "PATH_INFO": "/metrics",
+    "QUERY_STRING": "",
+    "HTTP_ACCEPT": "application/openmetrics-text;version=1.0.0",
+    "HTTP_ACCEPT_ENCODING": "gzip",
+}
+WITH_LABELS = "prometheus_client, labels()"
+PRE_BOUND = "prometheus_client, pre-bound child"
+
+WsgiApplication = Callable[[Mapping[str, Any], Callable[..., object]], Iterable[bytes]]
+
+
+def repeated(call: Callable[[], object]) -> Side:
+    """Return a loop that repeats `call`."""
+
+    def side(times: int) -> None:
+        for _ in repeat(None, times):
+            call()
+
+    return side
+
+
+def in_threads(side: Side) -> Side:
+    """Return a side that divides the repetitions among busy threads."""
+
+    def threaded(times: int) -> None:
+        with ThreadPoolExecutor(THREADS) as pool:
+            list(pool.map(side, [times // THREADS] * THREADS))
+
+    return threaded
+
+
+def scrape(app: WsgiApplication) -> bytes:
+    """Return the body that a scrape transfers."""
+    return b"".join(app(SCRAPE_REQUEST, lambda *_: None))
+
+
+def rows(effort: Effort) -> Iterator[Row]:
+    """Measure the recording of each kind of metric, and then a scrape."""
+    module: dict[str, Any] = {}
+    exec(python.render(load_text(CATALOG)), module)
+    called, lagged, waited = module["CALLED"], module["LAGGED"], module["WAITED"]
+
+    prometheus_client.disable_created_metrics()  # type: ignore[no-untyped-call]
+    labels = ["route", "method"]
+    calls = prometheus_client.Counter("depot_calls", "Calls", labels)
+    lag = prometheus_client.Gauge("depot_lag_seconds", "Lag", labels)
+    wait = prometheus_client.Histogram("depot_wait_seconds", "Wait", labels, buckets=BUCKETS)
+    bound_calls, bound_lag, bound_wait = (
+        metric.labels("orders", "GET") for metric in (calls, lag, wait)
+    )
+
+    count = repeated(lambda: called(route="orders", method="GET"))
+    count_with_labels = repeated(lambda: calls.labels("orders", "GET").inc())
+    cases = [
+        Case(
+            "increment a counter",
+            count,
+            [
+                Baseline(WITH_LABELS, count_with_labels, 1.1),
+                Baseline(PRE_BOUND, repeated(lambda: bound_calls.inc(1)), None),
+            ],
+            times=5000,
+        ),
+        Case(
+            "set a gauge",
+            repeated(lambda: lagged(value=0.07, route="orders", method="GET")),
+            [
+                Baseline(WITH_LABELS, repeated(lambda: lag.labels("orders", "GET").set(0.07)), 1.4),
+                Baseline(PRE_BOUND, repeated(lambda: bound_lag.set(0.07)), None),
+            ],
+            times=5000,
+        ),
+        Case(
+            "record a histogram value",
+            repeated(lambda: waited(value=0.07, route="orders", method="GET")),
+            [
+                Baseline(
+                    WITH_LABELS, repeated(lambda: wait.labels("orders", "GET").observe(0.07)), 1.15
+                ),
+                Baseline(PRE_BOUND, repeated(lambda: bound_wait.observe(0.07)), None),
+            ],
+            times=5000,
+        ),
+        Case(
+            f"increment a counter in {THREADS} threads",
+            in_threads(count),
+            [Baseline(WITH_LABELS, in_threads(count_with_labels), 1.5)],
+            times=80_000,  # each thread must outlast several of the interpreter's time slices
+        ),
+    ]
+    with otel.configure("none"):
+        for case in cases:
+            yield from measure(case, effort)
+        for number in range(1, SCRAPED_SERIES):
+            waited(value=0.07, route=f"/orders/{number}", method="GET")
+            wait.labels(f"/orders/{number}", "GET").observe(0.07)
+        yield from scrape_rows(web.wsgi(), prometheus_client.make_wsgi_app(), effort)
+
+
+def scrape_rows(ours: WsgiApplication, theirs: WsgiApplication, effort: Effort) -> Iterator[Row]:
+    """Compare the duration and the size of the two applications' responses."""
+    for app in ours, theirs:
+        series = gzip.decompress(scrape(app)).count(b"\ndepot_wait_seconds_count{")
+        if series != SCRAPED_SERIES:
+            raise RuntimeError(f"expected {SCRAPED_SERIES} series from {app}, got {series}")
+    name = f"scrape {SCRAPED_SERIES:,} histogram series"
+    baseline = Baseline("prometheus_client", repeated(partial(scrape, theirs)), 1.0)
+    yield from measure(Case(name, repeated(partial(scrape, ours)), [baseline], times=1), effort)
+    our_kb = len(scrape(ours)) / 1000
+    their_kb = len(scrape(theirs)) / 1000
+    yield Row(f"{name}: bytes sent", our_kb, baseline.name, their_kb, our_kb / their_kb, 1.3, "kB")
