@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from benchmarks.dead_units.cases import Case
@@ -19,37 +19,27 @@ Ten units share a line, with the default timeout of 3 s. Each is polled every se
 requests of 30 ms. Some units then switch off together. The periods in the column headings
 are counted from that moment. Requests are counted at the simulated units, and RTU runs
 on a pseudo-terminal. Every case except "library" runs a gateway. Cells are {transports}.
-"""
-POLLS = """\
-### Polls
 
-The percentages are the share of their scheduled polls that the healthy units get, and the threshold
-is the minimum for 5-15 min. A proxy client waits 5 s between reads. After 15 min, the dead units
-return together, and the table shows how long the last one waits for a poll and for its safe value.
-That is a single sample, which depends on when each unit was last tried, so the table also shows the
-longest gap between two requests to a dead unit during 5-15 min.
-"""
-WRITES = """\
-### Writes to healthy units
+"Polls" is the share of their scheduled polls that the healthy units get, and "gap between tries" is
+the longest time between two requests to a dead unit during 5-15 min. A proxy client waits 5 s
+between reads.
 
-A client writes a set point, with 17 s between writes. The gateway also feeds a watchdog every 5 s,
-and ends one 60 s lease after another. A lost write is a set point that never reached its unit: the
-gateway rejects a write that other requests have held up for 30 s. The threshold is the maximum for
-the watchdog's gap and for the delay of `safe`. It doesn't apply if proxy clients or leases also
-send requests to the dead units, because only polls let a write pass.
+A client writes a set point to a healthy unit, with 17 s between writes. The gateway also feeds a
+watchdog every 5 s, and ends one 60 s lease after another. A lost write never reached its unit,
+because the gateway rejects a write that other requests have held up for 30 s.
+
+The thresholds are the minimum of polls for 5-15 min, and the maximum for the watchdog's gap and the
+delay of `safe`. The latter doesn't apply if proxy clients or leases also send requests to the dead
+units, because only polls let a write pass.
 """
 
 # The heading of each column, with its attribute of `Result` and its unit.
-POLL_COLUMNS = {
-    "5-15 min": ("night_polls", "%"),
-    "0-5 min": ("dusk_polls", "%"),
-    "longest gap between tries": ("try_gap_s", "s"),
-    "polled again after": ("return_s", "s"),
-    "`safe` after": ("safe_return_s", "s"),
-}
-WRITE_COLUMNS = {
+COLUMNS = {
+    "polls, 5-15 min": ("night_polls", "%"),
+    "polls, 0-5 min": ("dusk_polls", "%"),
+    "gap between tries": ("try_gap_s", "s"),
     "slowest write, 5-15 min": ("night_write_s", "s"),
-    "0-5 min": ("dusk_write_s", "s"),
+    "slowest write, 0-5 min": ("dusk_write_s", "s"),
     "lost writes": ("lost_writes", ""),
     "longest watchdog gap": ("watchdog_gap_s", "s"),
     "`safe` late by": ("safe_delay_s", "s"),
@@ -87,31 +77,15 @@ class Row:
 
 
 def markdown(rows: Sequence[Row], transports: Sequence[str]) -> str:
-    """Render the method and both tables."""
-    polls = [
-        [*_cells(row, POLL_COLUMNS), *_threshold_cells(row.threshold, "%", met=row.polls_met)]
-        for row in rows
-    ]
-    writes = [
-        [
-            *_cells(row, WRITE_COLUMNS),
-            *_threshold_cells(row.case.max_delay_s, "s", met=row.delays_met),
-        ]
-        for row in rows
-    ]
-    sections = [
-        METHOD.format(transports=" / ".join(transports).upper()),
-        POLLS,
-        _table([*POLL_COLUMNS, "threshold", "result"], polls),
-        WRITES,
-        _table([*WRITE_COLUMNS, "threshold", "result"], writes),
-    ]
-    return "\n".join(sections)
+    """Render the method and the table."""
+    method = METHOD.format(transports=" / ".join(transports).upper())
+    cells = [[*_cells(row), *_threshold_cells(row)] for row in rows]
+    return method + "\n" + _table([*COLUMNS, "thresholds", "result"], cells)
 
 
-def _cells(row: Row, columns: Mapping[str, tuple[str, str]]) -> list[str]:
+def _cells(row: Row) -> list[str]:
     cells = [row.case.title, str(row.dead_count)]
-    for attribute, unit in columns.values():
+    for attribute, unit in COLUMNS.values():
         values = [getattr(result, attribute) for result in row.results]
         if None in values:
             cells.append("-")
@@ -121,10 +95,15 @@ def _cells(row: Row, columns: Mapping[str, tuple[str, str]]) -> list[str]:
     return cells
 
 
-def _threshold_cells(threshold: int | None, unit: str, *, met: bool) -> list[str]:
-    if threshold is None:
+def _threshold_cells(row: Row) -> list[str]:
+    thresholds = []
+    if row.threshold is not None:
+        thresholds.append(f"{row.threshold} %")
+    if row.case.max_delay_s is not None:
+        thresholds.append(f"{row.case.max_delay_s} s")
+    if not thresholds:
         return ["-", "-"]
-    return [f"{threshold} {unit}", "met" if met else "**missed**"]
+    return [", ".join(thresholds), "met" if row.met else "**missed**"]
 
 
 def _table(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
