@@ -26,8 +26,8 @@ LINKED_PATH = re.compile(r"(?<=\]\()[\w./-]+\.\w+(?=[#)])")
 API_PAGE = re.compile(r"(?<=\]\()[\w./-]+\.md(?=#heliograph\.)")
 # The entries of an index page. Its other links are cross-references, which the sidebar omits.
 LIST_ENTRY = re.compile(r"(?m)^- \[(.+?)\]\(([\w./-]+)\.md\)")
-TABLE_ENTRY = re.compile(r"(?m)^\|.*?\]\(([\w./-]+)\.md\)")
-# These indexes list pages in tables. Those under a subheading belong to other sections' sidebars.
+REFERENCE_ENTRY = re.compile(r"(?m)^(?:\||- \[).*?\]\(([\w./-]+)\.md\)")
+# In these indexes, the pages under a subheading belong to other sections' sidebars.
 REFERENCE_INDEXES = ("reference/api/index", "reference/events/index")
 # Only the upgrade page links to this one, so the sidebar omits it.
 EARLIER_UPGRADES = "upgrading-earlier"
@@ -58,7 +58,7 @@ def add_navigation(_app: Sphinx, docname: str, source: list[str]) -> None:
     if docname == EARLIER_UPGRADES:
         source[0] = ORPHAN + source[0]
     elif docname in REFERENCE_INDEXES:
-        source[0] += format_toctree(TABLE_ENTRY.findall(sections[0]))
+        source[0] += format_toctree(REFERENCE_ENTRY.findall(sections[0]))
     elif docname == "index":
         for section in sections[1:]:
             heading = section.partition("\n")[0].removeprefix("## ")
