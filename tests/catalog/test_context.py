@@ -62,7 +62,8 @@ def test_context_field_has_no_lint_findings() -> None:
 def test_reference_page_lists_context_fields() -> None:
     page = markdown.render(shop())
 
-    assert "| `user` (optional) | int | `shop.user` | high | public | Who asks |" in page
+    assert "`user`</a>: int, optional" in page
+    assert "`user` | int | Who asks. Attribute: `shop.user`. High cardinality |" in page
 
 
 @pytest.mark.parametrize(

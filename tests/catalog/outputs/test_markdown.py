@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import json
 import re
 import sys
 from dataclasses import replace
@@ -13,14 +14,16 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 from markdown_it import MarkdownIt
 
-from heliograph.catalog.loading.loader import load_text
-from heliograph.catalog.model import Document
+from heliograph.catalog.exported import attribute_type
+from heliograph.catalog.loading.loader import load_document, load_text
+from heliograph.catalog.model import Document, FieldSpec
 from heliograph.catalog.outputs import markdown
 from heliograph.catalog.outputs.markdown import escaped
 from heliograph.catalog.prometheus_names import alert_name
 from tests.support.alert_catalogs import COUNTER, GAUGE, UPTIME, alert_catalog
-from tests.support.processes import run_process
+from tests.support.processes import REPOSITORY, run_process
 
+CATALOGS = REPOSITORY / "catalogs"
 CONF = """
 extensions = ["myst_parser"]
 source_suffix = {".md": "markdown"}
@@ -48,6 +51,8 @@ def test_sphinx_builds_the_pages_without_a_warning(
     assert built.returncode == 0, built.stderr
     page = (tmp_path / "html" / "all.html").read_text()
     assert 'id="event-all-everything"' in page or 'id="event-all.everything"' in page
+    assert 'href="#field-secret"' in page
+    assert page.count('id="field-secret"') == 1
     assert "code | bar" in re.sub("<[^>]+>", "", page)
 
 
@@ -82,11 +87,11 @@ def test_every_link_has_its_target(any_catalog: Document) -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        "| `count` | `{order}` | int | `shop.count` | How many |",
-        ("| `amount` (optional) | `EUR` | float | `shop.amount` | What it costs. Examples: `12` |"),
+        '- <a href="#field-count">`count`</a>: int, `{order}`',
+        '- <a href="#field-amount">`amount`</a>: float, `EUR`, optional',
         (
-            "| `order_id` | string | `shop.order_id` | high | public "
-            "| Number of the order. Examples: `A-17` |"
+            '| <a id="field-order_id"></a>`order_id` | string | Number of the order. '
+            "Examples: `A-17`. Attribute: `shop.order_id`. High cardinality |"
         ),
         "Exported as a log record with severity info. Stability: development.",
         "Exported as a span named `shop.checkout`, of kind internal. Stability: development.",
@@ -107,22 +112,6 @@ def test_shop_page_contains_the_expected_line(shop_catalog: Document, line: str)
         "Deprecated. Gone",
         "Deprecated. Work no more",
         "Note: \\# A note (with a mark).",
-        "| `secret` | string | none | low | sensitive | A secret |",
-        "| `outcome` | result | `error.type` | low | public | How it ended |",
-        (
-            "| `failure` | exception | `exception.type`, `exception.message` | low | public "
-            "| What failed |"
-        ),
-        "| `secret_failure` | exception | `exception.type` | low | sensitive | What failed |",
-        "| `secret_trace` | stacktrace | none | low | sensitive | Where it failed |",
-        "| `level` | int | `all.level` | low | public | A level. One of `-1`, `0`, `1` |",
-        "| `flag` | bool | `all.flag` | low | public | A flag. One of `true`, `false` |",
-        "| `kept` | map | `all.kept` | high | public | A map. Examples: `[1, 2]` |",
-        "| `dead` | string | `all.dead` | low | public | Of no use. Deprecated. Nobody reads it |",
-        (
-            "| `old_text` | string | `all.old_text` | low | public | An old text. Deprecated. "
-            "Use `text`. Shorter |"
-        ),
         "| `all.older` | [`all.everything`](#event-all.everything) | A better name |",
         "| `all.silent` | [`all.quiet`](#event-all.quiet) |  |",
         "| Include if | `class` is `a`, `b` and `one_of_very_many_words` is `gamma_ray` |",
@@ -146,6 +135,116 @@ def test_page_with_every_feature_contains_the_expected_line(
     full_catalog: Document, line: str
 ) -> None:
     assert line in markdown.render(full_catalog).splitlines()
+
+
+@pytest.mark.parametrize(
+    "row",
+    [
+        "`secret` | string, **sensitive** | A secret. Attribute: none",
+        "`outcome` | result | How it ended. Attribute: `error.type`",
+        "`failure` | exception | What failed. Attribute: `exception.type`, `exception.message`",
+        "`secret_failure` | exception, **sensitive** | What failed. Attribute: `exception.type`",
+        "`secret_trace` | stacktrace, **sensitive** | Where it failed. Attribute: none",
+        "`level` | int | A level. One of `-1`, `0`, `1`. Attribute: `all.level`",
+        "`flag` | bool | A flag. One of `true`, `false`. Attribute: `all.flag`",
+        "`kept` | map | A map. Examples: `[1, 2]`. Attribute: `all.kept`. High cardinality",
+        "`dead` | string | Of no use. Deprecated. Nobody reads it. Attribute: `all.dead`",
+        (
+            "`old_text` | string | An old text. Deprecated. Use `text`. Shorter. "
+            "Attribute: `all.old_text`"
+        ),
+    ],
+)
+def test_field_is_described_once(full_catalog: Document, row: str) -> None:
+    assert markdown.render(full_catalog).count(f"</a>{row} |\n") == 1
+
+
+def find_section(page: str, label: str) -> str:
+    """Return the text between a link target and the next target or top-level section."""
+    return re.split(r"(?m)^(?:<a id=|## )", page.split(f"\n({label})=\n")[1])[0]
+
+
+def find_field_rows(page: str, section: str, key: str) -> list[str]:
+    """Return the rows of the field table that a section's links for `key` lead to."""
+    return [
+        row
+        for anchor in re.findall(rf'<a href="#([\w-]+)">`{key}`</a>', section)
+        for row in re.findall(rf'(?m)^\| <a id="{anchor}"></a>(.*)', page)
+    ]
+
+
+def describes(row: str, field: FieldSpec) -> bool:
+    """Return whether a row of the field table has every fact about a field."""
+    texts = [field.brief, field.note, field.deprecated and field.deprecated.note]
+    facts = [f"`{field.key}`", f"| {field.type}"]
+    facts += [escaped(text, in_table=True).rstrip(".") for text in texts if text]
+    facts += [f"`{field.unit}`"] if field.unit else []
+    facts += [f"`{field.attribute}`"] if attribute_type(field) else []
+    for value in field.values or field.examples:
+        facts.append(value if isinstance(value, str) else json.dumps(value, ensure_ascii=False))
+    return (
+        all(fact in row or fact.replace("|", "\\|") in row for fact in facts)
+        and ("**sensitive**" in row) == field.sensitive
+        and ("High cardinality" in row) == field.high_cardinality
+    )
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(
+    "path",
+    [*sorted(CATALOGS.glob("*.yaml")), *sorted(CATALOGS.glob("beam/*.yaml"))],
+    ids=lambda path: path.relative_to(CATALOGS).as_posix(),
+)
+def test_every_fact_about_a_field_is_reachable_from_its_events(path: Path) -> None:
+    document = load_document(path)
+    page = markdown.render(document)
+
+    for event in document.events.values():
+        if event.alias_of is not None:
+            continue
+        section = find_section(page, f"event-{event.name}")
+        if event.span is not None:
+            section += find_section(page, f"span-{event.span}")
+        inherited = "".join(re.findall("before the failure: .*", section))
+        for use in (*event.measurements, *event.metadata):
+            rows = find_field_rows(page, section, use.key)
+            assert any(describes(row, use.field) for row in rows), (event.name, use.key)
+            if f"`{use.key}`" in inherited:
+                assert not use.required
+                continue
+            notes = [use.field.type]
+            notes += [f"`{use.field.unit}`"] if use.field.unit else []
+            notes += ["**sensitive**"] if use.field.sensitive else []
+            notes += [] if use.required else ["optional"]
+            assert f"`{use.key}`</a>: {', '.join(notes)}\n" in section, event.name
+
+
+def test_fields_that_share_a_key_or_a_name_have_separate_rows() -> None:
+    page = markdown.render(
+        load_text("""
+        catalog: shop
+        version: 1.0.0
+        brief: A shop
+        fields:
+          order: {key: id, type: string, brief: Order number}
+          shelf: {key: id, type: int, brief: Shelf number}
+        events:
+          shop.sold: {brief: Sold, metadata: [order]}
+          shop.stocked: {brief: Stocked, metadata: [shelf]}
+        spans:
+          shop.find: {brief: Find}
+          shop.pay: {brief: Pay, exceptions: class}
+        """)
+    )
+
+    def find_row(event: str, key: str) -> str:
+        (row,) = find_field_rows(page, find_section(page, f"event-shop.{event}"), key)
+        return row
+
+    assert find_row("sold", "id").startswith("`id` (order) | string | Order number")
+    assert find_row("stocked", "id").startswith("`id` (shelf) | int | Shelf number")
+    assert "sensitive" not in find_row("find.exception", "reason")
+    assert "sensitive" in find_row("pay.exception", "reason")
 
 
 @pytest.mark.parametrize(

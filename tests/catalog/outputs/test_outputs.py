@@ -153,6 +153,6 @@ def test_catalog_without_events_documents_its_fields() -> None:
     registry = yaml.safe_load(weaver.render(document)["attributes.yaml"])
 
     assert "# Fields of `common`" in page
-    assert "| `weight` | float, `kg` | `common.weight` |" in page
-    assert "| `buyer` | string | none |" in page
+    assert "`weight` | float, `kg` | Weight of the parcel. Attribute: `common.weight` |" in page
+    assert "`buyer` | string, **sensitive** | Name. Attribute: none |" in page
     assert [each["key"] for each in registry["attributes"]] == ["common.order", "common.weight"]
