@@ -11,6 +11,7 @@ import re
 import pytest
 
 from heliograph.catalog import semconv
+from heliograph.catalog.new.naming import catalog_name
 
 
 def test_conventions_record_their_source_and_version() -> None:
@@ -28,6 +29,10 @@ def test_conventions_record_their_source_and_version() -> None:
         ("http.request.header", "string[]"),
         ("http.request.header.accept", "string[]"),
         ("container.label.com.docker.compose.project", "string"),
+        ("messaging.system.name", "string"),
+        ("rpc.status_code", "string"),
+        ("kafka.offset", "int"),
+        ("rpc.response.trailer.grpc-status", "string[]"),
         ("server.address.city", None),
         ("server.rack", None),
         ("server", None),
@@ -40,6 +45,11 @@ def test_attribute_type_is_looked_up_by_name(name: str, expected: str | None) ->
 @pytest.mark.parametrize("namespace", ["server", "http", "otel", "hw", "network", "telemetry"])
 def test_namespaces_are_first_segments(namespace: str) -> None:
     assert namespace in semconv.load().namespaces
+
+
+@pytest.mark.parametrize("namespace", ["kafka", "rabbitmq", "rocketmq"])
+def test_newer_namespaces_do_not_rename_undeclared_events(namespace: str) -> None:
+    assert catalog_name(namespace, ()) == namespace
 
 
 @pytest.mark.parametrize("package", ["attributes", "_incubating.attributes"])

@@ -3,5 +3,5 @@ description: 'A Modbus gateway: the devices that it polls, their values, and the
 schema_url: https://heliograph.example/schemas/gateway/0.1.5
 stability: development
 dependencies:
-- schema_url: https://opentelemetry.io/schemas/1.44.0
-  registry_path: https://github.com/open-telemetry/semantic-conventions/archive/refs/tags/v1.44.0.zip[model]
+- schema_url: https://opentelemetry.io/schemas/1.45.0
+  registry_path: https://github.com/open-telemetry/semantic-conventions/archive/refs/tags/v1.45.0.zip[model]

@@ -3,5 +3,5 @@ description: 'heliograph''s own events: handler failures, dropped data, catalog 
 schema_url: https://heliograph.example/schemas/heliograph/0.1.4
 stability: development
 dependencies:
-- schema_url: https://opentelemetry.io/schemas/1.44.0
-  registry_path: https://github.com/open-telemetry/semantic-conventions/archive/refs/tags/v1.44.0.zip[model]
+- schema_url: https://opentelemetry.io/schemas/1.45.0
+  registry_path: https://github.com/open-telemetry/semantic-conventions/archive/refs/tags/v1.45.0.zip[model]

@@ -3,5 +3,5 @@ description: Reads and writes of Modbus devices by mapping name.
 schema_url: https://heliograph.example/schemas/modboss/0.4.1
 stability: development
 dependencies:
-- schema_url: https://opentelemetry.io/schemas/1.44.0
-  registry_path: https://github.com/open-telemetry/semantic-conventions/archive/refs/tags/v1.44.0.zip[model]
+- schema_url: https://opentelemetry.io/schemas/1.45.0
+  registry_path: https://github.com/open-telemetry/semantic-conventions/archive/refs/tags/v1.45.0.zip[model]

@@ -3,5 +3,5 @@ description: 'A cluster node: membership, channels, connections, acknowledged de
 schema_url: https://heliograph.example/schemas/partisan/0.1.7
 stability: development
 dependencies:
-- schema_url: https://opentelemetry.io/schemas/1.44.0
-  registry_path: https://github.com/open-telemetry/semantic-conventions/archive/refs/tags/v1.44.0.zip[model]
+- schema_url: https://opentelemetry.io/schemas/1.45.0
+  registry_path: https://github.com/open-telemetry/semantic-conventions/archive/refs/tags/v1.45.0.zip[model]
