@@ -53,12 +53,7 @@ HEADLINES = (
         in_readme=True,
     ),
     *_span_rows("Export both, against a bare span", f"{_SPAN}, configure()", _SDK_SPAN),
-    *_span_rows(
-        "Export a declared span",
-        "CPU time of a declared span, configure()",
-        _SDK_SPAN,
-        in_readme=True,
-    ),
+    *_span_rows("Export a declared span", "CPU time of a declared span, configure()", _SDK_SPAN),
     *_span_rows(
         "Export a failing span",
         "CPU time of a failing span, configure()",
