@@ -46,7 +46,7 @@ def create_instrumentor() -> object:
     try:
         from heliograph.otel.instrumentor import HeliographInstrumentor
     except Exception as error:  # noqa: BLE001 - an unsupported SDK may raise anything
-        # Upgrading `heliograph[otel]` instead could fetch an unrelated package of the same name.
+        # Upgrading heliograph by name instead could fetch an unrelated package of the same name.
         logging.getLogger("heliograph.otel").error(
             "Events are not exported because heliograph.otel can't be imported: %r. "
             "Upgrade its dependencies, and add your other OpenTelemetry packages to the command: "

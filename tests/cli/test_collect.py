@@ -20,6 +20,7 @@ from typing import Any
 import grpc
 import pytest
 
+from heliograph._util.import_errors import install_hint
 from heliograph.apps.collect import BusyError
 from heliograph.apps.collect.model import Batch
 from heliograph.cli import ExitCode
@@ -271,7 +272,7 @@ def test_missing_grpcio_is_reported_and_disables_grpc(
 
     result = run_cli("collect", "--http", "127.0.0.1:0", "--duration", "0.01")
 
-    assert 'gRPC is off: it needs pip install "heliograph[otel-grpc]"\n' in result.stderr
+    assert f"gRPC is off. To enable it: {install_hint('otel-grpc')}\n" in result.stderr
     assert result.exit_code == ExitCode.OK
 
 
@@ -295,9 +296,7 @@ sys.exit(main(["collect", "--http", "127.0.0.1:0", "--duration", "0.01", *{optio
 """
     result = run_process(sys.executable, "-c", code)
 
-    assert result.stderr == (
-        f'heliograph: this command needs {needed}: pip install "heliograph[{extras}]"\n'
-    )
+    assert result.stderr == (f"heliograph: this command needs {needed}: {install_hint(extras)}\n")
     assert result.returncode == ExitCode.INVALID
 
 

@@ -12,7 +12,7 @@ from resource import RUSAGE_CHILDREN, getrusage
 
 import pytest
 
-from heliograph.apps.collect.conformance.command import install_requirement
+from heliograph._util.import_errors import install_hint
 from tests.support.processes import EXAMPLES, run_process
 
 # A script that serves an application, requests two orders and exits.
@@ -223,7 +223,7 @@ def test_environment_without_heliograph_gets_an_install_hint(tmp_path: Path) -> 
     )
 
     assert f"but no spans have arrived.\n{sys.executable} cannot export: " in stderr
-    assert f'-m pip install "{install_requirement()}"\n' in stderr
+    assert f"\n{install_hint('otel')}\n" in stderr
 
 
 @pytest.mark.thorough
@@ -241,7 +241,7 @@ def test_unsupported_framework_gets_a_launcher_hint(tmp_path: Path) -> None:
     received, stderr = run_under_collect(tmp_path, plain, server=WSGI)
 
     assert [item["kind"] for item in received] == ["listening", "summary"]
-    assert f'pip install "{install_requirement()}" opentelemetry-distro\n' in stderr
+    assert f"{install_hint('otel')}\npip install opentelemetry-distro " in stderr
     assert f"collect -- opentelemetry-instrument {sys.executable} service.py\n" in stderr
 
 

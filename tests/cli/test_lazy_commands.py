@@ -10,6 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from heliograph._util.files.problems import Where
+from heliograph._util.import_errors import install_hint
 from heliograph.catalog.errors import CatalogError, Fault
 from heliograph.catalog.project_settings import ProjectError
 from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
@@ -60,8 +61,8 @@ GroupFactory = Callable[[BaseException | None], RootGroup]
             3,
             "heliograph: pyproject.toml: bad\nheliograph: pyproject.toml: worse\n",
         ),
-        (ModuleNotFoundError("no", name="rich"), 3, 'needs rich: pip install "heliograph[cli]"\n'),
-        (ImportError("no", name="yaml"), 3, 'needs PyYAML: pip install "heliograph[cli]"\n'),
+        (ModuleNotFoundError("no", name="rich"), 3, f"needs rich: {install_hint('cli')}\n"),
+        (ImportError("no", name="yaml"), 3, f"needs PyYAML: {install_hint('cli')}\n"),
         (FileNotFoundError(2, "No such file", "a.yaml"), 4, "heliograph: No such file: a.yaml\n"),
         (OSError("weird"), 4, "heliograph: weird\n"),
         (ConnectionRefusedError(111, "Refused"), 4, "heliograph: Refused\n"),

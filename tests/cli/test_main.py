@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 import heliograph
+from heliograph._util.import_errors import install_hint
 from heliograph.cli import ExitCode, main
 from tests.support.cli import run_cli_process
 from tests.support.processes import run_process
@@ -91,9 +92,7 @@ def test_missing_package_names_the_extra_that_provides_it(
 
     result = run_process(sys.executable, "-c", textwrap.dedent(code), FORCE_COLOR="1")
 
-    assert result.stderr == (
-        f'heliograph: this command needs {needed}: pip install "heliograph[{extras}]"\n'
-    )
+    assert result.stderr == (f"heliograph: this command needs {needed}: {install_hint(extras)}\n")
     assert result.stdout == ""
     assert result.returncode == ExitCode.INVALID
 

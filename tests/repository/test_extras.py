@@ -3,12 +3,13 @@
 
 from __future__ import annotations
 
+import re
 import sys
 
 import pytest
 
-from heliograph._util.import_errors import Extra
-from tests.support.processes import run_process
+from heliograph._util.import_errors import Extra, install_hint
+from tests.support.processes import REPOSITORY, run_process
 
 
 @pytest.mark.thorough
@@ -31,7 +32,27 @@ def test_missing_dependency_names_the_extra(code: str, missing: str, part: str, 
 
     last_line = completed.stderr.splitlines()[-1]
     assert part in last_line
-    assert last_line.endswith(f'pip install "heliograph[{extra}]"')
+    assert last_line.endswith(install_hint(extra))
+
+
+def test_no_source_file_advises_installing_by_name() -> None:
+    """heliograph is not on PyPI, so a requirement without a URL could select another package."""
+    requirement = r"(?<![\w/.\]-])heliograph\[[\w{}%$, -]+\](?! @ )"
+    command = r"""(pip install|pipx install|uv add|uvx|tool install) +(-\S+ +)*["']?heliograph"""
+    bare_name = re.compile(rf"{requirement}|{command}(?![\w/.\[-]| @ )")
+    suffixes = {".py", ".js", ".html", ".md", ".yaml", ".toml", ".txt", ".env", ".sh", ""}
+
+    advice = [
+        f"{path.relative_to(REPOSITORY)}: {match[0]}"
+        for directory in ("src", "examples", "catalogs")
+        for path in (REPOSITORY / directory).rglob("*")
+        if path.suffix in suffixes and path.is_file()
+        if "heliograph" in (text := path.read_text("utf-8", "replace"))
+        for line in text.splitlines()
+        if "heliograph" in line and (match := bare_name.search(line))
+    ]
+
+    assert advice == []
 
 
 def test_missing_internal_module_does_not_suggest_an_extra() -> None:
@@ -41,7 +62,7 @@ def test_missing_internal_module_does_not_suggest_an_extra() -> None:
         import nothing_of_the_kind  # noqa: F401
 
     assert str(internal.value) == "No module named 'heliograph.nothing'"
-    assert 'for heliograph.otel, pip install "heliograph[otel]"' in str(external.value)
+    assert f"for heliograph.otel, {install_hint('otel')}" in str(external.value)
     assert external.value.name == "nothing_of_the_kind"
 
 

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 import click
 
+from heliograph._util.import_errors import install_hint
 from heliograph.apps.process_signals import SIGNAL_POLL_INTERVAL_S, stop_on_signals
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
@@ -63,7 +64,8 @@ _NO_DATA_HINT: Final = """\
 Nothing has arrived. In a Python application without its own telemetry, `collect` instruments
 FastAPI, Starlette, Flask, Django, and plain ASGI applications under uvicorn. For other
 frameworks, such as aiohttp, run:
-pip install "{requirement}" opentelemetry-distro
+{install_hint}
+pip install opentelemetry-distro opentelemetry-sdk
 OTEL_PYTHON_DISTRO=heliograph heliograph collect -- opentelemetry-instrument {command}"""
 
 _EPILOG: Final = """\b
@@ -174,9 +176,7 @@ def collect(
         output.note(failure)
         ctx.exit(ExitCode.FINDINGS)
     if needs_hint and command:
-        from heliograph.apps.collect.conformance.command import install_requirement
-
-        output.note(_NO_DATA_HINT.format(requirement=install_requirement(), command=shutdown.child))
+        output.note(_NO_DATA_HINT.format(install_hint=install_hint("otel"), command=shutdown.child))
 
 
 class _Shutdown:
@@ -289,12 +289,14 @@ class _NoDataDiagnosis:
 
     def print_reasons(self, delay_s: float = _DIAGNOSIS_DELAY_S) -> bool:
         """Print the reasons and return True if a request was handled at least `delay_s` ago."""
+        from heliograph.apps.collect.started_program.sitecustomize import INSTALL_HINT
+
         reason_files = [*self._reasons.iterdir()]
         if not any(time.time() - file.stat().st_mtime >= delay_s for file in reason_files):
             return False
         self._output.note("The service has handled requests, but no spans have arrived.")
         for reason in sorted({file.read_text("utf-8") for file in reason_files} - {""}):
-            self._output.note(reason)
+            self._output.note(reason.replace(INSTALL_HINT, install_hint("otel")))
         return True
 
 
@@ -327,7 +329,7 @@ class _CollectSession:
         if not has_command:  # a child command gets the address from its environment
             note(f"Listening for OTLP over {where}; press Ctrl-C to stop.")
             if grpc is None and receiver.grpc is None:
-                note('gRPC is off: it needs pip install "heliograph[otel-grpc]"')
+                note(f"gRPC is off. To enable it: {install_hint('otel-grpc')}")
         for _, address in listening:
             if not address.loopback:
                 note(

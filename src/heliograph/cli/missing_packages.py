@@ -5,6 +5,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from heliograph._util.import_errors import install_hint
+
 # Commands that are not listed only need the `cli` extra.
 _EXTRA_BY_COMMAND: Final = {
     "beam": "beam",
@@ -42,4 +44,4 @@ def hint(command: str, package: str) -> str | None:
     extra = _EXTRA_BY_PACKAGE.get(package) or _EXTRA_BY_COMMAND.get(command, "cli")
     if package == "click" and extra != "cli":
         extra = "gateway"  # the only extra that includes both the CLI and these dependencies
-    return f'this command needs {_DISTRIBUTIONS[package]}: pip install "heliograph[{extra}]"'
+    return f"this command needs {_DISTRIBUTIONS[package]}: {install_hint(extra)}"

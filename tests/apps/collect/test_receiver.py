@@ -466,7 +466,7 @@ def test_grpc_on_an_http_only_receiver_is_rejected_with_a_hint(recorder: BatchRe
         with pytest.raises(grpc.RpcError):
             TraceServiceStub(channel).Export(traces_request(), timeout=WAIT_TIMEOUT_S)
 
-        assert "heliograph[otel-grpc]" in receiver.intake.refusals[0].reason
+        assert "otel-grpc extra" in receiver.intake.refusals[0].reason
 
 
 def test_data_of_a_disconnected_sender_is_processed(

@@ -7,6 +7,7 @@ from importlib.metadata import metadata, version
 
 import pytest
 
+from heliograph._util.import_errors import install_hint
 from heliograph.apps.doctor import Finding, extras, installation, versions
 
 
@@ -29,7 +30,7 @@ def test_violated_pin_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     sdk, api = version("opentelemetry-sdk"), version("opentelemetry-api")
     assert failed.subject == "opentelemetry-sdk"
     assert failed.text == f"{sdk} needs opentelemetry-api 1.0.1, not {api}"
-    assert 'pip install "heliograph[otel]"' in failed.fix
+    assert install_hint("otel") in failed.fix
 
 
 @pytest.mark.medium
@@ -64,7 +65,7 @@ def test_extra_is_complete_if_its_requirements_are_satisfied(
     assert findings["wanted"].text == text
     complete = text == "complete"
     assert findings["wanted"].status == ("ok" if complete else "absent")
-    assert findings["wanted"].fix == ("" if complete else 'pip install "heliograph[wanted]"')
+    assert findings["wanted"].fix == ("" if complete else install_hint("wanted"))
 
 
 @pytest.mark.medium

@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from heliograph._util.import_errors import install_hint
 from heliograph.cli import ExitCode
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import profile
@@ -400,9 +401,7 @@ def test_missing_extra_is_reported_in_one_line(
     )
 
     package, extras = needed
-    assert result.stderr == (
-        f'heliograph: this command needs {package}: pip install "heliograph[{extras}]"\n'
-    )
+    assert result.stderr == (f"heliograph: this command needs {package}: {install_hint(extras)}\n")
     assert result.returncode == ExitCode.INVALID
 
 

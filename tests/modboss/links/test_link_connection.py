@@ -273,7 +273,7 @@ def test_serial_link_without_pymodbus_names_the_extra() -> None:
 
     assert done.returncode == 1
     assert "ModuleNotFoundError: serial lines need pymodbus" in done.stderr
-    assert 'pip install "heliograph[modbus]"' in done.stderr
+    assert "the modbus extra" in done.stderr
 
 
 @virtual_time

@@ -206,7 +206,7 @@ def test_yaml_needs_the_extra(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     path = write_file(tmp_path, "pump.yaml", YAML)
     monkeypatch.setitem(sys.modules, "yaml", None)
 
-    with pytest.raises(ImportError, match=r'PyYAML: pip install "heliograph\[modbus\]"'):
+    with pytest.raises(ImportError, match=r"PyYAML: .*\bmodbus\b"):
         Schema.from_file(path)
 
 

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import re
 import sys
 import sysconfig
 from functools import partial
@@ -41,8 +42,8 @@ def test_missing_package_is_reported_once_if_its_library_is_used(tmp_path):
     (tmp_path / "orders.py").write_text("from celery import Celery")
     logged = run_script(SERVICE, cwd=tmp_path).stderr
 
-    named = [line.partition('pip install "heliograph[otel]" ')[2] for line in logged.splitlines()]
-    assert [each for each in named if each] == [
+    named = re.findall(r"pip install (.*) opentelemetry-sdk", logged)
+    assert named == [
         "opentelemetry-instrumentation-celery",
         "opentelemetry-instrumentation-redis",
     ], logged

@@ -8,6 +8,7 @@ import sys
 
 import pytest
 
+from heliograph._util.import_errors import install_hint
 from tests.support.exporting import run_script
 from tests.support.scripted_collector import RESPONSE_TYPES, Response, serve_otlp_http
 
@@ -222,7 +223,7 @@ def test_configure_reports_a_missing_package(collector, module: str) -> None:
     completed = run_script(hide + CONFIGURE, module, export_to=collector, exit_code=1)
 
     assert f"No module named {module!r}" in completed.stderr
-    assert "heliograph[otel]" in completed.stderr
+    assert install_hint("otel") in completed.stderr
 
 
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from typing import Any
 import anyio
 import pytest
 
+from heliograph._util.import_errors import install_hint
 from heliograph.partisan.discovery import (
     DiscoveryConfig,
     DnsSource,
@@ -206,7 +207,7 @@ def test_missing_dnspython_error_names_the_extra() -> None:
 
     output = run_python("-c", code)
 
-    assert 'pip install "heliograph[dns]"' in output
+    assert install_hint("dns") in output
 
 
 @pytest.mark.parametrize("nameserver", ["::1", "[::1]"])

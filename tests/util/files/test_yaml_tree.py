@@ -379,7 +379,7 @@ def test_unreadable_file_is_reported_with_the_reason(
 def test_missing_pyyaml_error_names_the_extra(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "yaml", None)
 
-    with pytest.raises(ImportError, match=r'pip install "heliograph\[catalog\]"') as caught:
+    with pytest.raises(ImportError, match=r"PyYAML: .*\bcatalog\b") as caught:
         parse(b"a: 1", "a.yaml", FileProblems())
 
     assert caught.value.name == "yaml"

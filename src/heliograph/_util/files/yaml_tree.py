@@ -24,6 +24,7 @@ from heliograph._util.files.problems import (
     shorten,
 )
 from heliograph._util.files.reading_and_writing import MAX_DEPTH, decoded, read_bytes
+from heliograph._util.import_errors import install_hint
 from heliograph._util.lazy_patterns import lazy_pattern
 
 MAX_NODES: Final = 200_000
@@ -390,7 +391,7 @@ def _import_yaml(extra: str) -> Any:
     try:
         import yaml
     except ImportError:
-        message = f'reading YAML needs PyYAML: pip install "heliograph[{extra}]"'
+        message = f"reading YAML needs PyYAML: {install_hint(extra)}"
         raise ImportError(message, name="yaml") from None
     return yaml
 

@@ -234,7 +234,7 @@ class OtlpHttpServer:
         if self._grpc is None:
             reason = (
                 "the client uses gRPC, which is not enabled on this host; set --grpc, which "
-                'requires pip install "heliograph[otel-grpc]"'
+                "requires the otel-grpc extra"
             )
             self._intake.refuse(HTTPStatus.HTTP_VERSION_NOT_SUPPORTED, "a connection", reason)
             return

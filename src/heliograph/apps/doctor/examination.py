@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from heliograph._util.import_errors import install_hint
 from heliograph.apps.doctor.findings import Finding, one_line
 from heliograph.apps.doctor.installation import extras, versions
 
@@ -47,9 +48,8 @@ def _check_libraries() -> Iterator[Finding]:
         text = "not observed by auto_instrument=True"
         if library == "starlette":  # with both, each request would have two traces
             text += ", unless the application uses Starlette's OpenTelemetryMiddleware"
-        yield Finding(
-            "library", library, "absent", text, f'pip install "heliograph[otel]" {package}'
-        )
+        fix = f"pip install {package} opentelemetry-sdk"
+        yield Finding("library", library, "absent", text, fix)
     for entry, failure in find_broken_instrumentations():
         text = f"its instrumentation fails to load: {one_line(failure)}"
         yield Finding("library", entry.name, "failed", text, suggest_fix(entry))
@@ -62,7 +62,7 @@ def _check_gateway(file: str, timeout: float) -> Iterator[Finding]:
         from heliograph.catalog import ConfigError
     except ImportError as error:
         # This counts as a failure, because the gateway can't run without these packages either.
-        fix = 'pip install "heliograph[gateway]"'
+        fix = install_hint("gateway")
         yield Finding("file", file, "failed", f"cannot be checked: {one_line(error)}", fix)
         return
     try:

@@ -14,6 +14,7 @@ from importlib.metadata import metadata, requires, version
 from typing import Final
 
 from heliograph._util.distributions import installed_version
+from heliograph._util.import_errors import install_hint
 from heliograph.apps.doctor.findings import Finding
 
 _DISTRIBUTION: Final = "heliograph"
@@ -57,7 +58,7 @@ def _check_package(name: str, installed: str, requirements: Iterable[str]) -> Fi
             continue
         mismatch = "which is not installed" if actual is None else f"not {actual}"
         text = f"{installed} needs {pin['name']} {pin['version']}, {mismatch}"
-        fix = f'list all OpenTelemetry packages in one pip install "{_DISTRIBUTION}[otel]" ...'
+        fix = f"list all OpenTelemetry packages in one command: {install_hint('otel')}"
         return Finding("package", name, "failed", text, fix)
     for requirement in requirements:
         if _describe_unsatisfied(requirement) is not None:
@@ -78,7 +79,7 @@ def extras(requires: Mapping[str, list[str]] | None = None) -> Iterator[Finding]
         problems = map(_describe_unsatisfied, _expand_extra(by_extra, extra))
         missing = [problem for problem in problems if problem is not None]
         if missing:
-            fix = f'pip install "{_DISTRIBUTION}[{extra}]"'
+            fix = install_hint(extra)
             yield Finding("extra", extra, "absent", f"lacks {', '.join(missing)}", fix)
         else:
             yield Finding("extra", extra, "ok", "complete")

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from heliograph._util.forks.sockets import close_in_children, transport_descriptors
 from heliograph._util.hosts import explain_strict_verification
+from heliograph._util.import_errors import manual_hint
 from heliograph._util.name_lookup import addresses
 from heliograph.modboss.faults import UnreachableError
 from heliograph.modboss.links.blocking_calls import start_blocking
@@ -37,7 +38,7 @@ async def open_serial(
     try:
         from pymodbus.transport.serialtransport import create_serial_connection
     except ImportError as missing:
-        text = 'serial lines need pymodbus: pip install "heliograph[modbus]"'
+        text = f"serial lines need pymodbus: {manual_hint('modbus')}"
         raise ModuleNotFoundError(text, name="pymodbus") from missing
     if port.lower().startswith(_UNSELECTABLE_URLS) and sys.platform != "win32":
         raise OSError(f"{port} has no file descriptor; use a device path or rtu+tcp://")

@@ -160,9 +160,10 @@ def warn_missing_packages() -> None:
     unlogged = [package for package in missing_packages() if package not in _findings.logged]
     if unlogged:
         _findings.logged.update(unlogged)
+        # Naming the SDK keeps pip from changing the version of the API without it.
         _log.warning(
             "The application uses libraries whose telemetry is not exported. To export it: "
-            'pip install "heliograph[otel]" %s',
+            "pip install %s opentelemetry-sdk",
             " ".join(unlogged),
         )
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 import anyio
 
 from heliograph._util.hosts import is_host
+from heliograph._util.import_errors import install_hint
 from heliograph._util.name_lookup import addresses
 from heliograph.partisan.addresses import parse_address
 from heliograph.partisan.discovery.sources import Found, Source
@@ -234,6 +235,6 @@ def _require_dnspython() -> None:
         import dns.resolver  # noqa: F401 - only checks that the package is installed
     except ImportError as missing:
         raise ImportError(
-            'SRV records and custom name servers need dnspython: pip install "heliograph[dns]"',
+            f"SRV records and custom name servers need dnspython: {install_hint('dns')}",
             name=missing.name,
         ) from missing

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import pty
 import subprocess
@@ -14,7 +13,6 @@ import pytest
 from heliograph.apps.collect import Address
 from heliograph.apps.collect.conformance.command import (
     environment,
-    install_requirement,
     suppressing_variables,
 )
 
@@ -105,24 +103,3 @@ def test_proxy_exceptions_are_preserved(hosts, expected):
     variables = environment({"NO_PROXY": hosts}, RECEIVER_ADDRESS, grpc=False)
 
     assert variables["no_proxy"] == variables["NO_PROXY"] == expected
-
-
-@pytest.mark.parametrize(
-    ("source", "expected"),
-    [
-        (None, "/path/to/heliograph-clone-or-wheel[otel]"),
-        ({"url": "file:///srv/clone"}, "heliograph[otel] @ file:///srv/clone"),
-        (
-            {"url": "file:///srv/clone", "vcs_info": {"vcs": "git", "commit_id": "abc"}},
-            "heliograph[otel] @ git+file:///srv/clone@abc",
-        ),
-    ],
-)
-def test_install_requirement_never_refers_to_an_index(source, expected, tmp_path, monkeypatch):
-    distribution = tmp_path / "heliograph-1.0.dist-info"
-    distribution.mkdir()
-    if source is not None:
-        (distribution / "direct_url.json").write_text(json.dumps(source), "utf-8")
-    monkeypatch.syspath_prepend(tmp_path)
-
-    assert install_requirement() == expected

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import ctypes
-import json
 import os
 import queue
 import shlex
@@ -14,7 +13,6 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
-from importlib import metadata
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -90,22 +88,7 @@ def with_auto_instrumentation(base_env: Mapping[str, str], reasons: Path) -> dic
         **base_env,
         "PYTHONPATH": os.pathsep.join(filter(None, paths)),
         sitecustomize.REASONS: str(reasons),
-        sitecustomize.REQUIREMENT: install_requirement(),
     }
-
-
-def install_requirement() -> str:
-    """Return a pip requirement that installs heliograph from the same source as this copy."""
-    sources = [
-        distribution.read_text("direct_url.json")
-        for distribution in metadata.distributions(name="heliograph")
-    ]
-    source = json.loads(sources[0] or "{}") if sources else {}
-    if not source:
-        return sitecustomize.PLACEHOLDER_REQUIREMENT
-    if repository := source.get("vcs_info"):
-        source["url"] = f"{repository['vcs']}+{source['url']}@{repository['commit_id']}"
-    return f"heliograph[otel] @ {source['url']}"
 
 
 def suppressing_variables(variables: Mapping[str, str]) -> list[str]:

@@ -93,7 +93,7 @@ def new_file(generated: Entries, broker: str | None = None) -> str:
     lines += ["devices:" if generated.devices else "devices: {}"]
     lines += [line for device in generated.devices.values() for line in device]
     mqtt = f'mqtt: {{broker: "{broker or "mqtt://127.0.0.1:1883"}", home_assistant: true}}'
-    footer = _FOOTER.replace("MQTT", mqtt if broker else f"# {mqtt}     # needs heliograph[mqtt]")
+    footer = _FOOTER.replace("MQTT", mqtt if broker else f"# {mqtt}     # needs the mqtt extra")
     return "\n".join([*lines, *generated.blanks]) + "\n" + footer
 
 

@@ -115,7 +115,7 @@ function drawHead() {
       "and misses the others' requests and failures. To see them all, export to a backend over OTLP.",
   );
   at("missing-packages").hidden = !missing.length;
-  say(at("missing-packages"), `Some libraries aren't instrumented. To trace them: pip install "heliograph[otel]" ${missing.join(" ")}`);
+  say(at("missing-packages"), `Some libraries aren't instrumented. To trace them: pip install ${missing.join(" ")} opentelemetry-sdk`);
   const names = new Set(workers.map((worker) => worker.name.split(":")[0]));
   say(at("service"), [...names].join(", ") || "heliograph");
 }
