@@ -3,12 +3,14 @@
 
 from __future__ import annotations
 
+import importlib
 import re
 import sys
 
 import pytest
 
 from heliograph._util.import_errors import Extra, install_hint
+from heliograph.cli.exit_codes import known_failure
 from tests.support.processes import REPOSITORY, run_process
 
 
@@ -78,3 +80,30 @@ def test_incompatible_opentelemetry_versions_are_explained() -> None:
     )
     assert explained.value.name == api
     assert str(other.value) == "cannot import name 'y'"
+
+
+@pytest.mark.parametrize("module", ["opentelemetry.nothing", "opentelemetry.sdk.nothing"])
+def test_missing_opentelemetry_submodule_is_a_version_mismatch(module: str) -> None:
+    with (
+        pytest.raises(ModuleNotFoundError) as caught,
+        Extra("gateway", "heliograph.apps.gateway"),
+        Extra("otel", "heliograph.otel"),
+    ):
+        importlib.import_module(module)
+
+    assert str(caught.value).count("incompatible") == 1
+    assert caught.value.name == module
+    assert known_failure(caught.value, "gateway") == (3, [str(caught.value)])
+
+
+@pytest.mark.parametrize(
+    "module",
+    ["opentelemetry", "opentelemetry.sdk", "opentelemetry.proto", "opentelemetry.exporter.otlp"],
+)
+def test_missing_opentelemetry_package_is_not_a_version_mismatch(module: str) -> None:
+    importlib.import_module(module)
+
+    with pytest.raises(ModuleNotFoundError) as caught, Extra("otel", "heliograph.otel"):
+        raise ModuleNotFoundError(name=module)
+
+    assert "incompatible" not in str(caught.value)
