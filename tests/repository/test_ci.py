@@ -32,10 +32,15 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     directory = root / ".ci"
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
-    commands = ["apt-get", "dpkg-query", "make", "victoria-metrics", "vmalert"]
+    commands = ["apt-get", "dpkg-query", "make"]
     commands += ["engines", "prometheus", "promtool", "recipes"]
     commands += ["counts", "test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
-    for name, script in (dict.fromkeys(commands, "") | {"sudo": 'exec "$@"'} | scripts).items():
+    defaults = dict.fromkeys(commands, "") | {
+        "sudo": 'exec "$@"',
+        "victoria-metrics": "echo -opentelemetry.usePrometheusNaming",
+        "vmalert": "echo -rule.evalDelay",
+    }
+    for name, script in (defaults | scripts).items():
         (directory / name).write_text(f"#!/bin/sh\n{script}\n")
         (directory / name).chmod(0o755)
     env = {
@@ -80,6 +85,16 @@ def test_run_ends_with_the_skipped_stages(tmp_path, scripts, exit_code, skipped)
 
     assert result.returncode == exit_code
     assert sorted(skipped_stages(result)) == sorted(skipped)
+
+
+@pytest.mark.parametrize("outdated", ["victoria-metrics", "vmalert"])
+def test_outdated_victoriametrics_is_replaced(tmp_path, outdated):
+    installers = {"sed": "", "dpkg-deb": "", "install": 'echo "install $*"'}
+
+    result = run_ci(tmp_path, {outdated: "", **installers, "test-as-user": 'echo "$PATH"'})
+
+    assert f"/usr/local/bin content/usr/bin/{outdated}\n" in result.stdout
+    assert "==== test\n/usr/local/bin:" in result.stdout
 
 
 def test_full_run_adds_coverage_and_omits_no_slow_test(tmp_path):
