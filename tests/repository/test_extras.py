@@ -46,7 +46,7 @@ def test_no_source_file_advises_installing_by_name() -> None:
 
     advice = [
         f"{path.relative_to(REPOSITORY)}: {match[0]}"
-        for directory in ("src", "examples", "catalogs")
+        for directory in ("src", "examples", "catalogs", "scripts")
         for path in (REPOSITORY / directory).rglob("*")
         if path.suffix in suffixes and path.is_file()
         if "heliograph" in (text := path.read_text("utf-8", "replace"))
