@@ -222,6 +222,21 @@ def test_long_string_is_only_scanned_as_far_as_it_is_exported(collector):
     assert peak_bytes < len(page)
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"https://app:{'hunter2' * 1200}@db/x",
+        f"https://a/?token={'t' * 8145} postgres://app:hunter2hunter2hunter2@db/x",
+    ],
+    ids=["long password", "after a long secret"],
+)
+def test_password_at_the_end_of_the_scanned_text_is_redacted(collector, text):
+    with exporting(collector, DEPOT) as app:
+        app.telemetry.execute("depot.closed", {}, {"broker": text})
+
+    assert collector.log("depot.closed").attributes["depot.broker"].endswith("://***")
+
+
 def test_series_that_only_differ_in_their_password_are_merged(send, application):
     for password in "old", "new", "new":
         with send(broker=BROKER.replace("hunter2", password)):
