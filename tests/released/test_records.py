@@ -90,6 +90,15 @@ REQUIRED_DATA = {
         "samples/page-database.tar.gz",
         "samples/standalone-module.tar.gz",
     ],
+    "d85012ba": [
+        "samples/disk-buffer.tar.gz",
+        "samples/gateway-buffer.tar.gz",
+        "samples/gateway-state.tar.gz",
+        "samples/imported-devices.tar.gz",
+        "samples/multiprocess-metrics.tar.gz",
+        "samples/page-database.tar.gz",
+        "samples/standalone-module.tar.gz",
+    ],
 }
 
 
