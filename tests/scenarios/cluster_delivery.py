@@ -57,8 +57,10 @@ class DeliveryOracle:
         """By name: until when a node that left, was removed or failed to join was not a member."""
         self.retired = set()
         """The names of the nodes that have begun to stop for good."""
+        self.member_since = defaultdict(float)
+        """By name: when a successor was known to all. It only fetches recent earlier broadcasts."""
         self.stopped_during_split = set()
-        """The incarnations that may have had no neighbor to leave their read positions with."""
+        """The incarnations that may have no neighbor that holds their read positions."""
         self._check = check
         self._settings = settings
         self._newest_read = defaultdict(float)
@@ -198,7 +200,7 @@ class DeliveryOracle:
             message
             for message in self.messages
             if message.to is None and message.accepted and message.sender.name != name
-            if message.sent_at > incarnations[0].started_at
+            if message.sent_at > max(incarnations[0].started_at, self.member_since[name])
             if not message.sender.stopped and set(incarnations).isdisjoint(message.read_by)
         ]
 
@@ -242,5 +244,6 @@ class DeliveryOracle:
 
     def _is_missed(self, node, message):
         is_broadcast = message.to is None and message.accepted and message.sender is not node
-        is_available = not message.sender.stopped and message.sent_at > node.started_at
+        receives_since = max(node.started_at, self.member_since[node.name])
+        is_available = not message.sender.stopped and message.sent_at > receives_since
         return is_broadcast and is_available and node not in message.read_by

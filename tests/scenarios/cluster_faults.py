@@ -146,7 +146,10 @@ class FaultyCluster(Simulation, ABC):
             await self.terminate(previous, how)
             if is_still_removed or max(self.split_until.values(), default=0) > started_at:
                 self.oracle.stopped_during_split.add(previous)
+            neighbors = self.nodes.keys() - {node}
             await asyncio.sleep(seconds)
+            if neighbors <= self.oracle.retired:  # its read positions have left with them
+                self.oracle.stopped_during_split.add(previous)
             await self.start_node(node, next(self.ports) if move else previous.port)
             started.set()
             await self.join_all(node)
@@ -168,6 +171,7 @@ class FaultyCluster(Simulation, ABC):
         async def start_successor():
             await self.start_node(successor, next(self.ports))
             await self.join_all(successor)
+            self.oracle.member_since[successor] = time.monotonic() + RECOVERY_S
 
         async def replace(previous):
             started_at = time.monotonic()
