@@ -213,7 +213,7 @@ def test_missing_instrumentation_package_is_named(tmp_path: Path) -> None:
     received, stderr = run_under_collect(tmp_path, STARLETTE)
 
     assert not [item for item in received if item.get("span_kind") == "server"]
-    assert "opentelemetry-instrumentation-starlette\n" in stderr
+    assert "pip install opentelemetry-instrumentation-starlette opentelemetry-sdk\n" in stderr
 
 
 @pytest.mark.thorough
