@@ -34,8 +34,8 @@ class DeclaredKeys:
             and (use.field.type == "exception" or use.field.name == "kind")
         }
         implied = ["system_time"] if event.kind == "point" else STANDARD_MEASUREMENTS
-        self.measurements = {*implied, *(use.key for use in event.measurements)}
-        self.metadata = {SPAN_CONTEXT, *(use.key for use in event.metadata)}
+        self.measurements: set[str] = {*implied, *(use.key for use in event.measurements)}
+        self.metadata: set[str] = {SPAN_CONTEXT, *(use.key for use in event.metadata)}
         self.metadata.difference_update(self._exception_fields)
 
     def check(self, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> None:
