@@ -19,7 +19,6 @@ from urllib.parse import urlsplit
 
 import pytest
 from opentelemetry import trace
-from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.metrics import MeterProvider
@@ -34,7 +33,7 @@ from heliograph.catalog.new.draft import Draft
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import NEVER_S, exporting
 from tests.support.known_catalogs import forget_catalogs
-from tests.support.sdk_logs import LoggerProvider, SimpleLogRecordProcessor
+from tests.support.sdk_logs import LoggerProvider, OTLPLogExporter, SimpleLogRecordProcessor
 from tests.support.standalone import import_standalone
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
