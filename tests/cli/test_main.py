@@ -67,10 +67,11 @@ def test_version_matches_the_distribution() -> None:
     ("missing", "arguments", "needed", "extras"),
     [
         ("click", ["--help"], "click", "cli"),
-        ("click", ["collect"], "click", "gateway"),
-        ("click", ["modbus", "scan"], "click", "gateway"),
+        ("click", ["modbus", "scan"], "click", "cli,modbus"),
         ("click", ["gateway"], "click", "gateway"),
         ("click", ["demo"], "click", "gateway"),
+        ("click", ["collect"], "click", "cli,otel"),
+        ("click", ["beam"], "click", "beam"),
         ("yaml", ["catalog", "list"], "PyYAML", "cli"),
         ("rich", ["catalog", "list"], "rich", "cli"),
         ("rich", ["modbus", "profiles"], "rich", "cli"),

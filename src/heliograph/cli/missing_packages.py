@@ -42,6 +42,6 @@ def hint(command: str, package: str) -> str | None:
     if package not in _DISTRIBUTIONS:
         return None
     extra = _EXTRA_BY_PACKAGE.get(package) or _EXTRA_BY_COMMAND.get(command, "cli")
-    if package == "click" and extra != "cli":
-        extra = "gateway"  # the only extra that includes both the CLI and these dependencies
+    if package == "click" and extra not in {"beam", "cli", "gateway"}:  # these include click
+        extra = f"cli,{extra}"
     return f"this command needs {_DISTRIBUTIONS[package]}: {install_hint(extra)}"
