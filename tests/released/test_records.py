@@ -90,7 +90,7 @@ REQUIRED_DATA = {
         "samples/page-database.tar.gz",
         "samples/standalone-module.tar.gz",
     ],
-    "eb50348f": [
+    "81fb304c": [
         "samples/disk-buffer.tar.gz",
         "samples/gateway-buffer.tar.gz",
         "samples/gateway-state.tar.gz",
