@@ -22,6 +22,7 @@ from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # has 
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge
 from heliograph.otel.delivery import export_reporter
+from heliograph.otel.settings.configuration import Options, resolve_settings
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import NEVER_S, run_script, unreachable_endpoint
 from tests.support.ports import free_port
@@ -419,6 +420,8 @@ class TestResponses:
         assert "speak" in error
         assert "gRPC" in error
         assert ("4318" if protocol == "http/protobuf" else "4317") in error
+        other_protocol = "grpc" if protocol == "http/protobuf" else "http/protobuf"
+        assert f"OTEL_EXPORTER_OTLP_PROTOCOL={other_protocol}" in error
         assert error.isprintable()
 
     @pytest.mark.medium
@@ -715,6 +718,28 @@ def test_shutdown_logs_the_total_loss(
     first, last = log_messages(caplog, logging.WARNING)
     assert "connection refused. Is a collector running? " in first
     assert last.startswith("Exporter shut down; dropped 7 spans, 1 log record")
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("is_default", [True, False])
+def test_refused_connection_suggests_grpc_only_for_the_default_endpoint(
+    is_default: bool,
+    start: Start,
+    telemetry: Telemetry,
+    caplog: pytest.LogCaptureFixture,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    default = resolve_settings(Options(), {}).destinations["traces"]
+    assert default.endpoint.startswith(export_reporter._DEFAULT_HTTP_ENDPOINT)
+    port = free_port()
+    if is_default:  # the developer's own collector may be listening on the real one
+        monkeypatch.setattr(export_reporter, "_DEFAULT_HTTP_ENDPOINT", f"http://localhost:{port}/")
+    bridge = start(port)
+    bake(telemetry)
+    bridge.flush(WAIT_TIMEOUT_S)
+
+    [warning] = log_messages(caplog, logging.WARNING)
+    assert ("OTEL_EXPORTER_OTLP_PROTOCOL=grpc" in warning) == is_default
 
 
 @pytest.mark.medium

@@ -38,6 +38,7 @@ _DROP_REPORT_INTERVAL_S: Final = 30.0
 # Without a rate limit, each change would log another warning.
 _OVERLOAD_CODES: Final = frozenset({"http_429", "http_503"})
 _WARNING_INTERVAL_S: Final = 60.0
+_DEFAULT_HTTP_ENDPOINT: Final = "http://localhost:4318/"
 # How a backend responds to a signal that it doesn't store, such as Jaeger to metrics.
 _UNSUPPORTED_SIGNAL_CODES: Final = frozenset({"http_405", "http_501", "grpc_unimplemented"})
 # How Prometheus rejects an old point: without an out-of-order window, with one that is too short,
@@ -198,6 +199,9 @@ class ExportReporter(Reports):
             return f"{problem} Rejected data is dropped, because a retry would fail too."
         is_absent = result.code in {"timeout", "unreachable"} or result.text == "connection refused"
         question = " Is a collector running?" if is_absent else ""
+        if is_absent and self._destinations[signal].endpoint.startswith(_DEFAULT_HTTP_ENDPOINT):
+            # The SDK's launcher defaults to gRPC, so a migrated service may not have chosen HTTP.
+            question += " If it only accepts gRPC, set OTEL_EXPORTER_OTLP_PROTOCOL=grpc."
         capacity = self._senders[signal].source.capacity
         buffering = (
             f"Up to {capacity:,} items are buffered." if capacity else "Metrics are buffered."
