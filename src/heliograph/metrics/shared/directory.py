@@ -29,6 +29,8 @@ EXPORTER_LOCK: Final = 1 << 20
 """Held by the worker that exports on behalf of all."""
 EXPORT_TURN_LOCK: Final = EXPORTER_LOCK + 2
 """Held during an export, so that exports don't overlap."""
+PORT_LOCKS: Final = 2 << 20
+"""Plus a port number: held by the worker that serves the totals on that port."""
 _SERVICE_FILE_LOCK: Final = EXPORTER_LOCK + 1
 _UNKNOWN_SERVICE: Final = "unknown_service"
 """The prefix of OpenTelemetry's default service name."""
