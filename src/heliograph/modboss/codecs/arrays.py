@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any, TypeVar
 
-from heliograph.modboss.codecs.base import Codec, RegisterCodec
+from heliograph.modboss.codecs.base import Codec, RegisterCodec, unwrap_integer
 from heliograph.modboss.errors import CodecError, CodecInputError, shown
 
 _T = TypeVar("_T")
@@ -52,7 +52,7 @@ class Array(RegisterCodec[list[_T]]):
         parts = []
         for index, element in enumerate(value):
             try:
-                parts.append(self._element.to_bytes(element, self._size))
+                parts.append(self._element.to_bytes(unwrap_integer(element), self._size))
             except CodecError as error:
                 raise _with_element_index(index, error) from None
         return b"".join(parts)

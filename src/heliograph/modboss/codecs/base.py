@@ -19,6 +19,7 @@ from typing import (
 
 from heliograph.modboss.errors import CodecInputError, shown
 from heliograph.modboss.object_types import BITS, ObjectType
+from heliograph.plain import unwrapped
 
 _T = TypeVar("_T")
 
@@ -47,6 +48,13 @@ class Metadata(NamedTuple):
 def is_boolean_bit(value: object, metadata: Metadata) -> bool:
     """Return whether `value` is a coil or discrete input as a `bool`, as pymodbus returns them."""
     return type(value) is bool and metadata.object_type in BITS
+
+
+def unwrap_integer(value: Any) -> Any:
+    """Convert a NumPy integer, whose arithmetic overflows, to `int`. Leave other values alone."""
+    if type(value).__module__ == "numpy" and type(number := unwrapped(value)) is int:
+        return number
+    return value
 
 
 class Codec(ABC, Generic[_T]):

@@ -232,7 +232,7 @@ class BitField(IntegerBackedCodec[dict[str, int]]):
             raise CodecError(text, "not_a_member", codec=self.name, value=value)
         number = 0
         for name, (first, mask) in self._parts.items():
-            number |= self.checked(value[name], mask, name) << first
+            number |= self.checked(_unwrap_numpy(value[name]), mask, name) << first
         return number
 
     def from_number(self, number: int, /) -> dict[str, int]:

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Any, Final, Literal
 
-from heliograph.modboss.codecs.base import Codec, Metadata
+from heliograph.modboss.codecs.base import Codec, Metadata, unwrap_integer
 from heliograph.modboss.errors import (
     BadValueError,
     CodecError,
@@ -122,9 +122,9 @@ class Mapping:
             raise EncodeError(*self._error_args(value), detail, "codec_missing")
         try:
             if self.encoder_takes_metadata:
-                encoded = encoder(value, self._metadata(context))
+                encoded = encoder(unwrap_integer(value), self._metadata(context))
             else:
-                encoded = encoder(value)
+                encoded = encoder(unwrap_integer(value))
         except CodecError as error:
             raise EncodeError(*self._error_args(value), *self._extract_detail(error)) from None
         except CodecInputError as error:
@@ -139,7 +139,7 @@ class Mapping:
             detail = f"the codec returned {actual} values, but the mapping has {expected} addresses"
             parameters = {"expected": expected, "received": actual}
             raise EncodeError(*self._error_args(value), detail, "value_count_mismatch", parameters)
-        return encoded
+        return list(map(unwrap_integer, encoded))
 
     def put(
         self, value: Any, held: list[int], context: MappingOf[str, Any] = EMPTY_CONTEXT
@@ -159,7 +159,7 @@ class Mapping:
         if put is None:
             return self.encode(value, context)
         try:
-            return put(value, held)  # type: ignore[no-any-return]  # every `put` returns a list
+            return put(unwrap_integer(value), held)  # type: ignore[no-any-return]  # always a list
         except CodecError as error:
             raise EncodeError(*self._error_args(value), *self._extract_detail(error)) from None
 
