@@ -15,6 +15,7 @@ from heliograph.modboss import (
     DesyncError,
     Link,
     LinkError,
+    LinkLostError,
     ReplyTimeoutError,
     RtuOverTcp,
     Unit,
@@ -22,6 +23,7 @@ from heliograph.modboss import (
 from heliograph.modboss.links import function_codes as fc
 from tests.modboss.links.support import DROP, FakeBusDevice, rtu_frame
 from tests.modboss.support import stream_server
+from tests.support.modbus_clients import CLIENTS, open_client
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import is_virtual, real_time, virtual_time
 
@@ -241,6 +243,51 @@ async def test_read_whose_response_starts_its_request_succeeds(route):
     async with FaultyLine(route, lambda *_: [response]).open_unit() as first_unit:
         for _ in range(2):
             assert await first_unit.link.unit(4).read(HOLDING, 688, 1) == [0xB000]
+
+
+@pytest.mark.usefixtures("quiet_pymodbus")
+@pytest.mark.parametrize("client_kind", CLIENTS)
+@virtual_time
+async def test_response_that_starts_its_request_counts_if_the_connection_closes(client_kind):
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write((await reader.read(256))[:8])
+
+    async with (
+        stream_server(handle) as port,
+        open_client(client_kind, RtuOverTcp("127.0.0.1", port)) as client,
+        Link(client) as link,
+    ):
+        await link.unit().write(*SELF_CONFIRMING_WRITE)
+
+
+@virtual_time
+async def test_request_queued_behind_a_held_response_uses_a_new_connection():
+    """With a stray byte, the first response doesn't show whether the line echoes."""
+    held = rtu_frame(b"\x03\x02\xb0\x00", unit=4)
+    other = rtu_frame(b"\x03\x02\x00\x07", unit=4)
+
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        while request := await reader.read(256):
+            if request.startswith(held):
+                writer.write(held)
+                return
+            writer.write(b"\x00" + other)
+
+    async with stream_server(handle) as port, Link(RtuOverTcp("127.0.0.1", port)) as link:
+        reads = [link.unit(4).read(HOLDING, address, 1) for address in (7, 688, 7)]
+        assert await asyncio.gather(*reads) == [[7], [0xB000], [7]]
+
+
+@virtual_time
+async def test_cut_echo_does_not_confirm_a_write_if_the_connection_closes():
+    async def handle(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        writer.write(await reader.read(256) + rtu_frame(b"\x03\x02\x00\x07"))
+        writer.write((await reader.read(256))[:8])
+
+    async with stream_server(handle) as port, Link(RtuOverTcp("127.0.0.1", port)) as link:
+        await link.unit().read(HOLDING, 7, 1)
+        with pytest.raises(LinkLostError):
+            await link.unit().write(*SELF_CONFIRMING_WRITE)
 
 
 @every_route

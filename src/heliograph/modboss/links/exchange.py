@@ -197,12 +197,14 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self.transport = transport
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Fail the in-flight request and notify the link."""
+        """End the in-flight request and notify the link."""
         self._disconnected.set()
         self._stop_timer()
         if self.transport is None:
             return  # it was closed on this side
         self.transport = None
+        if self._on_done is not None:
+            self._accept_held_frame()
         self.was_reset_while_idle = isinstance(exc, ConnectionResetError) and self._on_done is None
         self._fail(
             LinkLostError(
@@ -292,7 +294,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
                 frame_size = 0 if frame is None else self._frames.frame_size(frame.pdu)
                 frame_start = consumed - frame_size
                 if frame is not None and self.echo.may_be_partial_echo(buffer[frame_start:]):
-                    break  # hold it back until more bytes arrive, or until the timeout
+                    break  # hold it back until more bytes, the timeout or a disconnect
                 self.echo.record_noise(buffer[:frame_start])
             if frame is not None and len(frame.pdu) > 1:
                 self._handle_frame(frame, buffer[:consumed])
@@ -336,7 +338,10 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self.echo.record_response(self._frames.frame_size(pdu))
         self.responses += 1
         self._on_done = None
-        on_done(pdu)
+        if self.transport is None:  # the link must learn of the disconnect before its next request
+            self._loop.call_soon(on_done, pdu)
+        else:
+            on_done(pdu)
 
     def _matches_request(self, frame: Frame) -> bool:
         """Return whether a frame is the response to the in-flight request."""
@@ -370,17 +375,21 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         if time.monotonic() < deadline:
             self._set_timer(deadline)
             return
-        _, held_frame = self._frames.decode(self._buffer, self._last_request[:2])
-        if held_frame is not None and not self.echo.echoes:  # it didn't continue as an echo
-            responses = self.responses
-            raw = self._buffer
-            self._buffer = b""
-            self._handle_frame(held_frame, raw)
-            if self.responses > responses:
-                return
+        responses = self.responses
+        self._accept_held_frame()
+        if self.responses > responses:
+            return
         if not isinstance(self._endpoint, Udp):
             self.echo.record_timeout()
         self._fail(self._diagnose_timeout())
+
+    def _accept_held_frame(self) -> None:
+        """Handle a frame that was held back as a possible echo, but didn't continue as one."""
+        _, frame = self._frames.decode(self._buffer, self._last_request[:2])
+        if frame is not None and not self.echo.echoes:
+            raw = self._buffer
+            self._buffer = b""
+            self._handle_frame(frame, raw)
 
     def _set_timer(self, deadline: float) -> None:
         """Schedule `_on_timer` for the deadline of the in-flight request."""
