@@ -512,3 +512,31 @@ def test_scale_of_another_compound_unit_is_reported_instead_of_applied(imported,
 def test_scale_of_a_compound_unit_that_includes_the_column_unit_is_applied(imported, unit, note):
     [mapping] = imported("Address,Name,Type,Unit,Notes", f"0,Limit,U16,{unit},{note}").mappings
     assert (mapping["unit"], mapping["scale"]) == (unit, 0.1)
+
+
+OFF_ON = {0: "Off", 1: "On"}
+
+
+@pytest.mark.parametrize("name_column", ["Name", "Description"])
+@pytest.mark.parametrize(
+    ("name", "remarks", "states"),
+    [
+        ("Zone 2: Night mode", "0: Off 1: On", OFF_ON),
+        ("Zone 1: Night mode", "0: Off 1: On", OFF_ON),
+        ("Channel 0 - Night mode", "0: Off 1: On", OFF_ON),
+        ("3-Way valve", "0: Off 1: On", OFF_ON),
+        ("Zone 1: Night mode", "0: Off 1: Time in s", {0: "Off", 1: "Time in s"}),
+        ("Zone 2: Night mode", "0: Off", None),
+        ("Circuit 1 - Pump 2 - Starts", "", None),
+        ("Status bit 3", "0: Off 1: On", None),
+        # A name may still be followed by a list of states.
+        ("Zone 2: Night mode (0: Off, 1: On)", "", OFF_ON),
+        ("Night mode 0=Off 1=On", "", OFF_ON),
+        ("Mode: 1=Heat, 2=Cool", "", {1: "Heat", 2: "Cool"}),
+        ("Mode\n1: Heat\n2: Cool", "", {1: "Heat", 2: "Cool"}),
+        ("Night mode\n0: Off", "1: On", OFF_ON),
+    ],
+)
+def test_number_in_a_name_is_not_a_state(imported, name_column, name, remarks, states):
+    [mapping] = imported(f"Address,{name_column},Range", f'10,"{name}",{remarks}').mappings
+    assert mapping.get("enum") == states

@@ -39,6 +39,8 @@ _PART_HINT: Final = re.compile(
     r"|\bms[bw]\b|\bbyte ?[0-9]\b|\b32[ -]?bit",
     re.IGNORECASE,
 )
+# In a title, a list of states follows a bracket, a colon or a line break, or else starts at 0.
+_STATE_LIST_START: Final = re.compile(r"[(\[:;] ?[0-9]|\b0\w* ?[:=\-–].*[0-9] ?[:=\-–]")
 
 
 def apply_notes(table: ParsedTable, *, scales_are_merged: bool) -> None:
@@ -77,10 +79,18 @@ def _apply_states(entry: TableEntry) -> None:
         return
     if flags := flags_of(entry.notes):
         entry.options["flags"] = flags
-    elif states := states_of(f"{entry.notes} ; {entry.title}"):
+    elif states := _find_states(entry):
         entry.options |= {"enum": states, "unlisted": "number"}
         if entry.options.get("missing") in states:  # a label such as `Invalid command`
             del entry.options["missing"]
+
+
+def _find_states(entry: TableEntry) -> dict[int, str]:
+    """Return an entry's states, without mistaking a name such as `Zone 2: Night mode` for one."""
+    name = _STATE_LIST_START.split(entry.title)[0]
+    plain_name = re.sub(r"[:=\-–](?! ?[0-9])", " ", name)  # keeps a range such as `0-200`
+    # The notes repeat the title if the table has no separate column for names.
+    return states_of(f"{entry.notes} ; {entry.title}".replace(name, plain_name))
 
 
 def _review_encoding(entry: TableEntry) -> None:
@@ -114,7 +124,7 @@ def _apply_scale(entry: TableEntry, table: ParsedTable) -> None:
             table.guess(f"scales mentioned in the text, such as {table.first_prose_scale!r}")
         elif "scale" not in options:
             entry.add_review_note(f"the scale, which the table lists as {words!r}")
-    elif not ("unit" in options or states_of(entry.text) or flags_of(entry.notes)):
+    elif not ("unit" in options or _find_states(entry) or flags_of(entry.notes)):
         options["unit"], step = unit_in_prose(entry.text)
         if step is not None:
             options.setdefault("scale", to_number(step))
