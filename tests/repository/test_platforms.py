@@ -47,6 +47,21 @@ async def main():
 otel.configure("none", service_name="till")
 asyncio.run(asyncio.wait_for(main(), 200))
 """
+SERVE = """
+from urllib.request import urlopen
+from heliograph import otel, web
+
+otel.configure("none", service_name="till")
+server = web.serve(0)
+with urlopen(f"http://127.0.0.1:{server.port}/metrics") as response:
+    assert b"till" in response.read()
+try:
+    web.serve(server.port)
+except OSError:
+    print("conflict")
+server.shutdown()
+web.serve(server.port)
+"""
 # Windows' usual encoding lacks the letter Ł.
 CATALOG = """
 catalog: till
@@ -136,6 +151,12 @@ def test_generated_module_exports_each_signal_of_its_catalog(tmp_path: Path) -> 
 def test_live_page_shows_a_span(tmp_path: Path) -> None:
     (tmp_path / "till.py").write_text(PAGE, "utf-8")
     assert python(tmp_path, "till.py") == "shown\n"
+
+
+@pytest.mark.medium
+def test_metrics_are_served_on_an_exclusive_port(tmp_path: Path) -> None:
+    (tmp_path / "till.py").write_text(SERVE)
+    assert python(tmp_path, "till.py") == "conflict\n"
 
 
 def test_virtual_device_can_be_read() -> None:

@@ -1,0 +1,221 @@
+# SPDX-License-Identifier: Apache-2.0
+"""`web.serve` in real processes: workers share a port, and nothing outlives its process."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+
+import pytest
+
+from tests.support.http_client import http_request
+from tests.support.omitted_packages import require_module
+from tests.support.ports import free_port, is_listening
+from tests.support.processes import clean_environment, read_line, run_python
+from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.thorough
+
+Start = Callable[..., "subprocess.Popen[str]"]
+
+CATALOG = """
+catalog: mill
+version: 1.0.0
+brief: A mill
+events:
+  mill.jammed: {brief: The mill jammed, log: false}
+metrics:
+  mill.jams: {brief: Jams, instrument: counter, event: mill.jammed}
+"""
+SETUP = """
+import multiprocessing, os, sys
+import heliograph
+from heliograph import otel, web
+
+otel.configure("none", service_name="mill", catalogs=["mill.yaml"])
+
+def work():
+    web.serve(int(os.environ["PORT"]))
+    heliograph.execute("mill.jammed", {})
+    os.write(1, b"%d\\n" % os.getpid())
+"""
+WORKER = f"{SETUP}\nwork()\nsys.stdin.read()"
+POOL = f"""{SETUP}
+def work_forever():
+    import signal
+    work()
+    signal.pause()
+
+if __name__ == "__main__":
+    for _ in range(3):
+        multiprocessing.get_context(os.environ["METHOD"]).Process(target=work_forever).start()
+    sys.stdin.read()
+"""
+GUNICORN = f"""{SETUP}
+from gunicorn.app.base import BaseApplication
+
+class Server(BaseApplication):
+    def load_config(self):
+        self.cfg.set("bind", "127.0.0.1:0")
+        self.cfg.set("workers", 2)
+        self.cfg.set("worker_class", os.environ["WORKER_CLASS"])
+        self.cfg.set("post_worker_init", lambda worker: work())
+        if "control_socket_disable" in self.cfg.settings:
+            self.cfg.set("control_socket_disable", True)
+
+    def load(self):
+        return web.wsgi()
+
+Server().run()
+"""
+
+
+@pytest.fixture
+def port() -> int:
+    return free_port()
+
+
+@pytest.fixture
+def start(tmp_path: Path, port: int) -> Iterator[Start]:
+    """Start a program with a shared directory. It is killed afterward, with all its children."""
+    (tmp_path / "mill.yaml").write_text(CATALOG)
+    defaults = {
+        "PORT": str(port),
+        "HELIOGRAPH_MULTIPROCESS_DIR": str(tmp_path / "shared"),
+        "PYTHONWARNINGS": "ignore",  # newer versions of Python warn of a fork with threads
+    }
+
+    def kill_group(leader: int) -> None:
+        with suppress(ProcessLookupError):
+            os.killpg(leader, signal.SIGKILL)
+
+    with ExitStack() as cleanup:
+
+        def start_program(source: str, **variables: str) -> subprocess.Popen[str]:
+            (tmp_path / "mill.py").write_text(source)
+            process = subprocess.Popen(
+                [sys.executable, "mill.py"],
+                cwd=tmp_path,
+                env=clean_environment(**defaults | variables),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.PIPE,
+                text=True,
+                start_new_session=True,
+            )
+            cleanup.enter_context(process)
+            cleanup.callback(kill_group, process.pid)
+            return process
+
+        yield start_program
+
+
+def scrape_jams(port: int) -> int | None:
+    """Return the total, or None if the scrape fails."""
+    try:
+        body = http_request(f"http://127.0.0.1:{port}/metrics").body.decode()
+    except OSError:
+        return None
+    match = re.search(r"^mill_jams_total\S* (\d+)", body, re.MULTILINE)
+    return None if match is None else int(match[1])
+
+
+@pytest.mark.parametrize("method", ["fork", pytest.param("spawn", marks=pytest.mark.slow)])
+def test_port_serves_exact_totals_while_any_worker_lives(
+    start: Start, port: int, method: str
+) -> None:
+    parent = start(POOL, METHOD=method)
+    workers = [int(read_line(parent)) for _ in range(3)]
+
+    for worker in workers:
+        assert wait_until(lambda: scrape_jams(port)) == 3
+        os.kill(worker, signal.SIGKILL)
+
+    wait_until(lambda: not is_listening(port))
+
+
+def test_standby_takes_over_from_a_killed_listener(start: Start, port: int) -> None:
+    listener = start(WORKER)
+    read_line(listener)
+    read_line(start(WORKER))
+
+    listener.kill()
+    listener.wait()
+
+    assert wait_until(lambda: scrape_jams(port)) == 2
+
+
+@pytest.mark.slow
+def test_service_with_another_directory_gets_an_error(
+    start: Start, port: int, tmp_path: Path
+) -> None:
+    read_line(start(WORKER))
+
+    other = start(WORKER, HELIOGRAPH_MULTIPROCESS_DIR=str(tmp_path / "other"))
+
+    assert "OSError" in other.communicate(timeout=WAIT_TIMEOUT_S)[1]
+    assert scrape_jams(port) == 1
+
+
+@pytest.mark.parametrize("patch", ["", "from gevent import monkey; monkey.patch_all()"])
+def test_process_exits_and_frees_the_port_despite_a_child_and_a_connection(
+    start: Start, port: int, patch: str
+) -> None:
+    if patch:
+        require_module("gevent")
+    parent = start(f"""{patch}\n{SETUP}
+import select, time
+work()
+select.select([0], [], [])
+if os.fork() == 0:
+    print("forked", flush=True)
+    time.sleep(3600)
+""")
+    read_line(parent)
+    with socket.create_connection(("127.0.0.1", port), WAIT_TIMEOUT_S) as idle:
+        assert scrape_jams(port) == 1
+        parent.stdin.close()
+        assert read_line(parent) == "forked\n"
+
+        assert parent.wait(WAIT_TIMEOUT_S) == 0
+        assert idle.recv(1) == b""
+    assert not is_listening(port)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("worker_class", ["sync", "gevent"])
+def test_gunicorn_workers_keep_the_port_across_a_reload(
+    start: Start, port: int, worker_class: str
+) -> None:
+    require_module("gunicorn")
+    require_module("gevent")
+    master = start(GUNICORN, WORKER_CLASS=worker_class)
+    old_workers = [int(read_line(master)) for _ in range(2)]
+    assert wait_until(lambda: scrape_jams(port)) == 2
+
+    master.send_signal(signal.SIGHUP)
+    for _ in range(2):
+        read_line(master)
+    wait_until(lambda: not any(map(is_running, old_workers)))
+
+    assert wait_until(lambda: scrape_jams(port)) == 4
+
+
+def is_running(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    return True
+
+
+def test_importing_the_package_does_not_load_the_server() -> None:
+    run_python("-c", "import sys, heliograph.web; assert 'http.server' not in sys.modules")
