@@ -338,10 +338,7 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
         self.echo.record_response(self._frames.frame_size(pdu))
         self.responses += 1
         self._on_done = None
-        if self.transport is None:  # the link must learn of the disconnect before its next request
-            self._loop.call_soon(on_done, pdu)
-        else:
-            on_done(pdu)
+        on_done(pdu)
 
     def _matches_request(self, frame: Frame) -> bool:
         """Return whether a frame is the response to the in-flight request."""
