@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -13,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+import heliograph
 from tests.apps.demo.browser import Browser
 from tests.docs.page_runner import CODE_BLOCK, PageRunner
 from tests.support.http_client import http_get
@@ -260,6 +262,8 @@ def test_page_works_if_workers_run_as_another_user(shared_directory: Path, tmp_p
     """Root imports the application, and starts unprivileged workers."""
     command = ["gunicorn", "tests.web.page.kiosk:app", "-b", "127.0.0.1:0", "-w", "2", "--preload"]
     user = 65534 if os.geteuid() == 0 else os.geteuid()
+    if subprocess.run(["test", "-r", heliograph.__file__], user=user, check=False).returncode:
+        pytest.skip("the workers' user can't read heliograph's source")
     command += ["--user", str(user)]
     data_directory = shared_directory / "page"
     with PageServer(
