@@ -15,6 +15,7 @@ from __future__ import annotations
 import sys
 import threading
 from contextlib import suppress
+from traceback import walk_stack
 from typing import Any, Final
 
 from heliograph._util.forks.locks import restart_in_child
@@ -65,8 +66,19 @@ class BackgroundThread(GeventSafeThread):
             _greenlets.discard(greenlet)
 
 
+def is_starting_subprocess() -> bool:
+    """Return whether the current fork belongs to gevent's `Popen`, whose child only calls `exec`.
+
+    Unlike the standard library's, it runs the fork hooks. A hook that waited in the child, even for
+    a thread to start, would let the application's greenlets repeat their work there. One that ended
+    a thread would run the `finally` blocks of its callback, on the parent's resources.
+    """
+    modules = (frame.f_globals.get("__name__") for frame, _ in walk_stack(sys._getframe()))
+    return "gevent.subprocess" in modules
+
+
 def _end_inherited_greenlets() -> None:
-    if not _greenlets:
+    if not _greenlets or is_starting_subprocess():
         return
     gevent = sys.modules["gevent"]
     gevent.reinit()  # until then, canceling a wait could change the parent's event loop too

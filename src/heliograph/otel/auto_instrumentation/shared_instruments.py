@@ -42,6 +42,7 @@ from opentelemetry.sdk.metrics import (
     UpDownCounter,
 )
 
+from heliograph._util.forks.threads import is_starting_subprocess
 from heliograph.catalog.metric_defaults import DEFAULT_BUCKETS
 from heliograph.catalog.units import same_family
 from heliograph.metrics import Aggregate
@@ -50,6 +51,7 @@ from heliograph.metrics.definitions import Definition, DefinitionError, Scope
 from heliograph.metrics.points import omit_on_error
 from heliograph.metrics.series.values_without_events import VALUE, Record, as_number, scalars
 from heliograph.otel.auto_instrumentation.duplicate_exporters import is_duplicate_exporter
+from heliograph.otel.auto_instrumentation.gevent_safe_provider import GeventSafeProvider
 from heliograph.otel.auto_instrumentation.own_pages import (
     HTTP_SERVER_METRIC_PREFIX,
     without_own_pages,
@@ -87,7 +89,7 @@ def flush_nothing(_timeout: float) -> object:
     return True
 
 
-class Meters(MeterProvider):
+class Meters(GeventSafeProvider, MeterProvider):
     """The global meter provider: the SDK's, with instruments that can write to an aggregate."""
 
     instruments: SharedInstruments
@@ -478,6 +480,8 @@ class _ObservablePoller:
 
 
 def _before_fork() -> None:
+    if is_starting_subprocess():
+        return
     for reference in _instances.valuerefs():  # a list, so other threads can safely add entries
         instruments = reference()
         if instruments is not None:
