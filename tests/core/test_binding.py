@@ -729,6 +729,29 @@ def test_new_scope_outlives_the_scope_in_which_it_started(is_nested: bool) -> No
     assert heliograph.bound() == {"region": "north"}
 
 
+def test_binding_skips_scopes_that_were_handed_over_but_are_not_in_use() -> None:
+    class DispatchedScope(Scope):
+        is_handed_over = False
+
+        def on_handover(self) -> None:
+            self.is_handed_over = True
+
+        def is_dispatched(self) -> bool:
+            return self.is_handed_over
+
+    messages = []
+    for _ in range(2):
+        receive = Scope()
+        messages.append(DispatchedScope())
+        receive.end()
+
+    heliograph.bind(region="north")
+    for message in messages:
+        message.end()
+
+    assert heliograph.bound() == {"region": "north"}
+
+
 def test_inner_scope_that_has_fields_is_left_with_the_outer_one() -> None:
     outer = Scope()
     inner = Scope()

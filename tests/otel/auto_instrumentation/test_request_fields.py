@@ -192,3 +192,65 @@ def test_polled_message_does_not_get_the_fields_of_an_earlier_one(collector):
         attributes = [items[f"message {number}"].attributes for number in range(4)]
         assert [fields.get("guest") for fields in attributes] == ["acme", None, "initech", None]
         assert {fields["hotel"] for fields in attributes} == {"Blue"}
+
+
+DISPATCHING = """
+import contextlib, contextvars, sys
+from concurrent.futures import ThreadPoolExecutor
+import heliograph
+from heliograph import otel
+from opentelemetry import trace
+
+otel.configure(auto_instrument=True, exit_timeout=60)
+tracer = trace.get_tracer("queue")
+
+def handle(span):
+    with trace.use_span(span, end_on_exit=True):
+        heliograph.bind(room=span.name)
+
+def receive(guest):
+    with tracer.start_as_current_span("receive", kind=trace.SpanKind.CONSUMER):
+        span = tracer.start_span(guest, kind=trace.SpanKind.CONSUMER)
+    return contextvars.copy_context().run, handle, span
+
+with ThreadPoolExecutor(1) as pool, eval(sys.argv[1]):
+    jobs = []
+    for guest in "ann", "bob", "cy":
+        heliograph.bind(guest=guest)
+        jobs.append(receive(guest))
+    with heliograph.bind(guest="housekeeping"):
+        pass
+    heliograph.bind(hotel="Blue")
+    for job in jobs:
+        pool.submit(*job).result()
+    pool.submit(*receive("later")).result()
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("around", ["contextlib.nullcontext()", "heliograph.span('hotel.shift')"])
+def test_dispatched_message_and_its_loop_keep_their_own_fields(collector, around):
+    run_script(DISPATCHING, around, export_to=collector)
+
+    spans, _ = by_name(collector)
+    for guest in "ann", "bob", "cy":
+        assert spans[guest].attributes == {"guest": guest, "room": guest}
+    assert spans["later"].attributes == {"guest": "cy", "hotel": "Blue", "room": "later"}
+
+
+POLLING_WITH_NESTED_CONTEXT = POLLING.replace(
+    "heliograph.bind(guest=guest)",
+    "with eval(sys.argv[1]): heliograph.bind(guest=guest)",
+).replace("import logging", "import logging, sys")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "nested", ["tracer.start_as_current_span('query')", "trace.use_span(trace.INVALID_SPAN)"]
+)
+def test_polled_message_gets_the_fields_bound_under_another_span(collector, nested):
+    run_script(POLLING_WITH_NESTED_CONTEXT, nested, export_to=collector)
+
+    spans, _ = by_name(collector)
+    guests = [spans[f"message {number}"].attributes.get("guest") for number in range(4)]
+    assert guests == ["acme", None, "initech", None]

@@ -9,8 +9,12 @@ that any of them binds.
 from __future__ import annotations
 
 import sys
+import weakref
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final
+
+from opentelemetry.context import Context, get_current
 
 from heliograph._core.context import MAX_BOUND_FIELDS, Overrides, Scope
 
@@ -20,12 +24,14 @@ _CONFLICTING: Final = object()
 class HandledRequest(Scope):
     """The binding scope of an incoming request or message."""
 
-    __slots__ = ("_bound", "_open_overrides")
+    __slots__ = ("_bound", "_open_overrides", "_outer_context")
 
     def __init__(self) -> None:
         super().__init__()
         self._bound: dict[str, Any] = {}
         self._open_overrides: dict[int, Overrides] = {}  # by `id`
+        # A strong reference could chain each message to the span of the previous one.
+        self._outer_context: weakref.ref[Context] | None = None
 
     def bound(self) -> Mapping[str, Any]:
         """Return the fields that were bound in any of the request's contexts.
@@ -40,6 +46,15 @@ class HandledRequest(Scope):
             for overrides in self._open_overrides.copy().values():
                 bound.update(dict.fromkeys(overrides, _CONFLICTING))
         return {k: v for k, v in bound.items() if v is not None and v is not _CONFLICTING}
+
+    def on_handover(self) -> None:
+        """Remember the OpenTelemetry context that is current without the message's span."""
+        with suppress(TypeError):  # the application has attached a plain `dict`
+            self._outer_context = weakref.ref(get_current())
+
+    def is_dispatched(self) -> bool:
+        """Return whether that context is still current, so the message is handled elsewhere."""
+        return self._outer_context is not None and self._outer_context() is get_current()
 
     def on_bind(self, current: Mapping[str, Any], new: Mapping[str, Any]) -> Overrides | None:
         """Collect the new fields for the request's span, and return the values they replace."""
