@@ -3,7 +3,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+import logging
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import lru_cache
 from inspect import Parameter, signature
 from itertools import pairwise
 from math import isfinite
@@ -13,6 +15,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 from heliograph import EventNameError
 from heliograph._argument_checks import NameOrHandle, check_name, resolve_events
 from heliograph._util.files.problems import shorten
+from heliograph._util.value_objects import ValueObject, frozen
 from heliograph.catalog.metric_defaults import default_buckets
 from heliograph.catalog.model import ERROR_TYPE, SPAN_ENDINGS, Instrument
 from heliograph.catalog.units import conversion, intended_ucum_code, same_family
@@ -46,7 +49,11 @@ class DefinitionBuilder:
         if len(name) > 255:
             self.fail(f"name has {len(name)} characters", "the maximum is 255")
         self.last: str = segments[-1]
+        if isinstance(event, Iterator):  # it is read twice
+            event = list(event)
         self.events: tuple[str, ...] = self._validate_events(event, ".".join(segments[:-1]))
+        # Without any of its stages, a span's handle stands for no event.
+        self._has_only_spans: bool = event is not None and not resolve_events(event, ())
 
     def definition(self, **fields: Any) -> Definition:
         """Build the definition from arguments that the other methods have validated."""
@@ -115,11 +122,14 @@ class DefinitionBuilder:
             self.fail("measurement is empty", "expected a key or a function")
         return key
 
-    def units(self, unit: str | None, measured: str | None) -> dict[str, Any]:
+    def units(self, unit: str | None, measured: str | None, measurement: Any) -> dict[str, Any]:
         """Validate the units, and determine the conversion factor between them."""
         for code in (unit, measured):
             if code is not None and not self.text(code, "unit"):
                 self.fail("empty unit", 'expected a UCUM code or "1"')
+        key = self.last if measurement is None else measurement
+        if measured is None and unit is not None and key == "duration":
+            measured = self._infer_duration_unit(unit)
         source = measured or unit or "1"
         target = unit or source
         factor = conversion(source, target)
@@ -134,6 +144,17 @@ class DefinitionBuilder:
             self.fail(f"cannot convert {source!r} to unit {target!r}", fix)
         double = factor != 1 or self.instrument in {"histogram", "summary"}
         return {"unit": target, "factor": factor, "double": double}
+
+    def _infer_duration_unit(self, unit: str) -> str | None:
+        """Return "ns" if the durations are known to be those of spans, and need converting."""
+        if conversion("ns", unit) in {None, 1}:
+            return None
+        if self._has_only_spans:
+            return "ns"
+        # A program may emit events with such names itself, with durations in any unit.
+        if any(event.rpartition(".")[2] in SPAN_ENDINGS for event in self.events):
+            _warn_of_duration_unit(self.name, unit)
+        return None
 
     def buckets(self, buckets: Any, unit: Any) -> dict[str, Any]:
         if buckets is None:
@@ -179,7 +200,7 @@ class DefinitionBuilder:
             if len(set(listed)) < len(listed):
                 self.fail("a tag is listed twice", "remove the duplicate")
         if ERROR_TYPE in keys:
-            fields["errors"] = dict.fromkeys(self.events, _DEFAULT_ERROR_SOURCES)
+            fields["errors"] = {event: _error_sources(event) for event in self.events}
         pairs = zip(keys, names, strict=True)
         fields["tags"] = tuple(Tag(key, name) for key, name in pairs if key != ERROR_TYPE)
         return fields
@@ -254,6 +275,11 @@ class DefinitionBuilder:
         return function if arity == len(names) else _first_only(function, len(names))
 
 
+def _error_sources(event: str) -> tuple[tuple[str, bool], ...]:
+    """Return the sources of `error.type`. As in a catalog, what ended a span takes precedence."""
+    return _DEFAULT_ERROR_SOURCES[::-1] if event.endswith(".exception") else _DEFAULT_ERROR_SOURCES
+
+
 def _captures_value(parameter: Parameter) -> bool:
     """Return whether a parameter only holds its default, as in `lambda tags, code=code: ...`."""
     default = parameter.default
@@ -261,7 +287,28 @@ def _captures_value(parameter: Parameter) -> bool:
 
 
 def _first_only(function: Callable[..., Any], arity: int) -> Callable[..., Any]:
-    return function if arity == 1 else lambda first, _: function(first)
+    return function if arity == 1 else _FirstArgumentOnly(function)
+
+
+@frozen
+class _FirstArgumentOnly(ValueObject):
+    """Drops a call's second argument. Unlike a lambda, it can be compared and pickled."""
+
+    function: Callable[[Any], Any]
+
+    def __call__(self, first: Any, _second: Any) -> Any:
+        return self.function(first)
+
+
+@lru_cache(maxsize=1024)  # logs once, even if the definition is rebuilt
+def _warn_of_duration_unit(name: str, unit: str) -> None:
+    logging.getLogger("heliograph.metrics").warning(
+        "The metric %s takes its durations to be in %s, but those of a span are in ns. Pass "
+        'measurement_unit="ns" to convert them, or measurement_unit="%s" if you emit your own.',
+        name,
+        unit,
+        unit,
+    )
 
 
 def _short_repr(value: object) -> str:

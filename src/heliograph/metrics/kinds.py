@@ -96,8 +96,9 @@ def sum(  # noqa: A001 - the established name; callers write metrics.sum
         measurement: The measurement's key, or a function of `(measurements)` or
             `(measurements, metadata)`. Defaults to the last segment of the metric's name.
         unit: UCUM code of the exported values. Defaults to `measurement_unit`.
-        measurement_unit: UCUM code of the measurement. Defaults to `unit`, or to `1` if both are
-            None. The measurement is converted to `unit`.
+        measurement_unit: UCUM code of the measurement, which is converted to `unit`. Defaults to
+            `unit`, or to `1` if both are None. If `event` is a span's handle and `unit` is a unit
+            of time, the default for `duration` is `ns`.
         tags: As for `counter`.
         tag_values: As for `counter`.
         keep: As for `counter`.
@@ -115,7 +116,7 @@ def sum(  # noqa: A001 - the established name; callers write metrics.sum
         monotonic=builder.flag(monotonic, "monotonic"),
         description=builder.text(description, "description"),
         cardinality_limit=builder.limit(cardinality_limit),
-        **builder.units(unit, measurement_unit),
+        **builder.units(unit, measurement_unit, measurement),
         **builder.tags(tags, tag_values),
         **builder.conditions(keep, drop),
     )
@@ -160,7 +161,7 @@ def last_value(
         description=builder.text(description, "description"),
         monotonic=False,
         cardinality_limit=builder.limit(cardinality_limit),
-        **builder.units(unit, measurement_unit),
+        **builder.units(unit, measurement_unit, measurement),
         **builder.tags(tags, tag_values),
         **builder.conditions(keep, drop),
     )
@@ -199,7 +200,7 @@ def histogram(
         description=builder.text(description, "description"),
         cardinality_limit=builder.limit(cardinality_limit),
         **builder.buckets(buckets, measurement_unit if unit is None else unit),
-        **builder.units(unit, measurement_unit),
+        **builder.units(unit, measurement_unit, measurement),
         **builder.tags(tags, tag_values),
         **builder.conditions(keep, drop),
     )
@@ -233,7 +234,7 @@ def summary(
         description=builder.text(description, "description"),
         cardinality_limit=builder.limit(cardinality_limit),
         buckets=(),
-        **builder.units(unit, measurement_unit),
+        **builder.units(unit, measurement_unit, measurement),
         **builder.tags(tags, tag_values),
         **builder.conditions(keep, drop),
     )
