@@ -49,6 +49,7 @@ class PipelineBackend(Backend):
         metrics = PipelineMetrics(parts, settings)
         parts.metrics = metrics.aggregate
         parts.exponential = settings.exponential_histograms
+        parts.define_metrics(options.metrics)
         self._worker_upkeep = metrics.create_worker_upkeep()
         self.pipeline: Pipeline = Pipeline(
             settings._replace(resource=metrics.resource),

@@ -13,6 +13,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
 from heliograph import default
+from heliograph._core.declared_catalogs import declared
 from heliograph.catalog import Catalog
 from heliograph.catalog.errors import CatalogError
 from heliograph.otel.process import hooks
@@ -30,6 +31,7 @@ from heliograph.otel.settings.configuration import (
     resolve_settings,
     resolve_undeclared,
 )
+from heliograph.otel.settings.defined_metrics import DefinedMetrics
 from heliograph.otel.settings.propagation import PROPAGATORS_ERROR
 from heliograph.otel.settings.repeated_setup import (
     EXPLICIT_PROVIDER,
@@ -69,8 +71,21 @@ def resolve_common_options(options: _Options) -> _Options:
     if isinstance(catalogs, Iterator):  # spawned children read them again
         catalogs = list(catalogs)
     return replace(
-        options, catalogs=catalogs, disabled_hooks=_disabled_hooks(options.disabled_hooks)
+        options,
+        catalogs=catalogs,
+        # An empty tuple can be passed to a spawned child that runs an earlier release.
+        metrics=DefinedMetrics(options.metrics) if options.metrics else (),
+        disabled_hooks=_disabled_hooks(options.disabled_hooks),
     )
+
+
+def _reject_metric_clashes(options: CommonOptions, catalog: Catalog) -> None:
+    """Raise `ConfigurationError` if a catalog declares one of the metrics that are in code."""
+    if options.metrics:
+        names = {document.name: document.metrics for document in catalog.documents}
+        if options.catalogs is None:  # the bridge is going to add the generated modules
+            names = {name: data["metrics"] for name, data in declared.copy().items()} | names
+        DefinedMetrics(options.metrics).reject_clashes(names)
 
 
 def _disabled_hooks(argument: Any) -> Collection[str]:
@@ -104,6 +119,7 @@ def resolve_pipeline_setup(options: Options) -> PipelineSetup:
         return PipelineSetup(
             options, identify_pipeline_setup(Options(), settings, catalog), settings
         )
+    _reject_metric_clashes(options, catalog)
     return PipelineSetup(options, identify_pipeline_setup(options, settings, catalog), settings)
 
 
@@ -136,5 +152,6 @@ def resolve_provider_setup(options: InstrumentOptions) -> ProviderSetup:
     for signal in env.report_errors():
         del providers[signal], targets[signal]
     catalog = select_catalogs(options.catalogs)
+    _reject_metric_clashes(options, catalog)
     identity = identify_provider_setup(options, catalog, targets, undeclared_policy, providers)
     return ProviderSetup(options, identity, providers)
