@@ -209,7 +209,10 @@ def test_forked_worker_that_only_uses_a_library_counter_exports_periodically(
 RENAMED_HOOK = f"""{PRELUDE}
 from opentelemetry.sdk.trace import TracerProvider
 
+hook = TracerProvider._handle_fork
 del TracerProvider._handle_fork
+import heliograph.otel.auto_instrumentation.providers
+TracerProvider._handle_fork = hook  # the SDK itself still needs it
 otel.configure(auto_instrument=True)
 trace.get_tracer("shop").start_span("order").end()
 """

@@ -51,7 +51,7 @@ from heliograph.metrics.definitions import Definition, DefinitionError, Scope
 from heliograph.metrics.points import omit_on_error
 from heliograph.metrics.series.values_without_events import VALUE, Record, as_number, scalars
 from heliograph.otel.auto_instrumentation.duplicate_exporters import is_duplicate_exporter
-from heliograph.otel.auto_instrumentation.gevent_safe_provider import GeventSafeProvider
+from heliograph.otel.auto_instrumentation.gevent_safe_provider import make_gevent_safe
 from heliograph.otel.auto_instrumentation.own_pages import (
     HTTP_SERVER_METRIC_PREFIX,
     without_own_pages,
@@ -89,7 +89,8 @@ def flush_nothing(_timeout: float) -> object:
     return True
 
 
-class Meters(GeventSafeProvider, MeterProvider):
+@make_gevent_safe
+class Meters(MeterProvider):
     """The global meter provider: the SDK's, with instruments that can write to an aggregate."""
 
     instruments: SharedInstruments
