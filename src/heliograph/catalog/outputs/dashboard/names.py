@@ -9,6 +9,7 @@ from typing import Final
 
 from heliograph.catalog.exported import otel_instrument
 from heliograph.catalog.model import MetricSpec
+from heliograph.catalog.outputs.prometheus import has_negative_bound
 from heliograph.catalog.prometheus_names import metric_names
 
 # A query has up to five patterns, and VictoriaMetrics limits it to 16 KiB.
@@ -17,8 +18,12 @@ _SUFFIXES: Final = ("_bucket", "_count", "_sum", "_total")
 
 
 def match_metrics(metrics: Sequence[MetricSpec]) -> str:
-    """Return matchers for several metrics, without the buckets and sums of histograms."""
+    """Return matchers for several metrics, with only the counts of histograms.
+
+    A histogram with a negative bound may have no count, so its buckets match too.
+    """
     names = _list_names(metrics)
+    names += [f"{name}_bucket" for name in _list_names(filter(has_negative_bound, metrics))]
     if _fits(names):
         return f'__name__=~"({_join(names)})(_count)?"'
     # A prefix would also match buckets, or the counters next to the requested gauges.

@@ -136,7 +136,7 @@ class Queries:
         return f"{{{self._matchers(labels, names)}}}"
 
     def any_series(self, metrics: Sequence[MetricSpec], labels: Iterable[str]) -> str:
-        """Return one selector for several metrics that have `labels`, without their buckets."""
+        """Return one selector for several metrics that have `labels`, with few series each."""
         return self.select(match_metrics(metrics), labels)
 
     def job_states(self, state: str) -> str:
@@ -188,7 +188,8 @@ class Queries:
         suffix = "_count" if otel_instrument(metric) == "histogram" else ""
         series = self.series(metric, *matchers, suffix=suffix)
         window_s = WINDOW_S if window == WINDOW else f"{seconds(window):g}"
-        return sum_by(by, prometheus.rate_from_zero(series, window, window_s))
+        rate = prometheus.rate_from_zero(series, window, window_s)
+        return sum_by(by, prometheus.count_once(metric, rate))
 
     def count(self, metric: MetricSpec, by: Sequence[str], window: str, lookback: str) -> str:
         """Return the increase of a counter without extrapolation, so that one event counts as 1.
