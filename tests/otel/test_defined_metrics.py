@@ -146,6 +146,21 @@ def test_recorded_plain_event_is_neither_logged_nor_reported(collector, caplog, 
     assert warnings_of(caplog) == []
 
 
+@pytest.mark.parametrize(("options", "count"), [({"undeclared": "drop"}, 0), ({}, 1)])
+def test_recorded_span_is_reported_unless_it_is_dropped_on_purpose(
+    collector, caplog, options, count
+):
+    with (
+        exporting(collector, MILL, metrics=[pack_duration()], **options) as app,
+        app.telemetry.span("depot.pack"),
+    ):
+        pass
+
+    assert collector.metric("depot.pack.duration").points[0].count == 1
+    assert collector.spans == []
+    assert len(warnings_of(caplog)) == count
+
+
 def test_other_undeclared_event_of_the_namespace_is_still_logged(collector):
     with exporting(collector, metrics=[orders()]) as app:
         app.telemetry.execute("depot.opened", {})
