@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compare metrics with prometheus_client's, as each library's documentation writes them.
 
-heliograph's side calls the handles of a generated module after `otel.configure()`. Each metric has
-two tags. prometheus_client looks up its labels in every call, or once in advance, which is called a
-pre-bound child. The scrapes call each library's WSGI application with the headers that Prometheus
-sends. prometheus_client's `_created` series are disabled, because heliograph has none.
+heliograph's side calls the handles of a generated module after `otel.configure()`. For the counter
+that is defined in code, it calls `heliograph.execute` instead. Each metric has two tags.
+prometheus_client looks up its labels in every call, or once in advance, which is called a pre-bound
+child. The scrapes call each library's WSGI application with the headers that Prometheus sends.
+prometheus_client's `_created` series are disabled, because heliograph has none.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from typing import Any
 import prometheus_client
 
 from benchmarks.harness import Baseline, Case, Effort, Row, Side, measure
-from heliograph import otel, web
+from heliograph import execute, metrics, otel, web
 from heliograph.catalog import load_text
 from heliograph.catalog.outputs import python
 
@@ -125,6 +126,12 @@ def rows(effort: Effort) -> Iterator[Row]:
             times=5000,
         ),
         Case(
+            "increment a counter that is defined in code",
+            repeated(lambda: execute("yard.called", {}, {"route": "orders", "method": "GET"})),
+            [Baseline(WITH_LABELS, count_with_labels, 1.1)],
+            times=5000,
+        ),
+        Case(
             "set a gauge",
             repeated(lambda: lagged(value=0.07, route="orders", method="GET")),
             [
@@ -151,7 +158,8 @@ def rows(effort: Effort) -> Iterator[Row]:
             times=80_000,  # each thread must outlast several of the interpreter's time slices
         ),
     ]
-    with otel.configure("none"):
+    in_code = metrics.counter("yard.calls", event="yard.called", tags=labels)
+    with otel.configure("none", metrics=[in_code]):
         for case in cases:
             yield from measure(case, effort)
         for number in range(1, SCRAPED_SERIES):
