@@ -61,9 +61,10 @@ class MetricsServer:
         self._initial_fork_count = _fork_count
         self._stopping = threading.Event()
         try:
-            self._family, *_, self._address = socket.getaddrinfo(
-                host.strip("[]"), port, type=socket.SOCK_STREAM
-            )[0]
+            addresses = socket.getaddrinfo(host.strip("[]"), port, type=socket.SOCK_STREAM)
+            family, _, _, _, address = addresses[0]
+            self._family: socket.AddressFamily = family
+            self._address: tuple[object, ...] = address
             self._start_listening()
         except OSError as failure:
             raise OSError(failure.errno, self._describe(failure)) from failure
