@@ -14,11 +14,9 @@ import os
 import signal
 import stat
 import sys
-import threading
 from contextlib import closing, suppress
 from datetime import timedelta
 from pathlib import Path
-from wsgiref.simple_server import WSGIRequestHandler, make_server
 
 from heliograph import catalog, execute, modboss, otel, span, web
 from heliograph.handlers import Console
@@ -187,13 +185,6 @@ async def run_node(role, modbus_port, cluster_port):
             task.cancel()
 
 
-class QuietHandler(WSGIRequestHandler):
-    """Serves `/metrics` without printing a line for each scrape."""
-
-    def log_message(self, *args):
-        """Log nothing."""
-
-
 def main(role, modbus_port, cluster_port, metrics_port):
     """Set up the telemetry, and run one node."""
     plant_catalog = Path(__file__).with_name("plant.yaml")
@@ -203,11 +194,8 @@ def main(role, modbus_port, cluster_port, metrics_port):
         ["plant.tank.lost", "modboss.link.disconnected", "partisan.membership.peer.down"],
         Console(catalog=events),
     )
-    with (
-        otel.configure(service_name=role, catalogs=events, staleness_markers=True),
-        make_server("127.0.0.1", metrics_port, web.wsgi(), handler_class=QuietHandler) as server,
-    ):
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+    with otel.configure(service_name=role, catalogs=events, staleness_markers=True):
+        server = web.serve(metrics_port)
         asyncio.run(run_node(role, modbus_port, cluster_port))
         server.shutdown()
 
