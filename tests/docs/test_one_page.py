@@ -34,7 +34,7 @@ async def send(message):
     print(message.get("body", b"").decode())
 
 
-request = {"type": "http", "method": "GET", "path": "/telemetry/metrics", "query_string": b""}
+request = {"type": "http", "method": "GET", "path": "/metrics/", "query_string": b""}
 asyncio.run(app({**request, "headers": []}, receive, send))
 """
 

@@ -32,6 +32,7 @@ RUN_ELSEWHERE = {
     "docs/core/testing.md",
     "docs/opentelemetry/migration.md",
     "docs/opentelemetry/multiprocess.md",
+    "docs/opentelemetry/prometheus.md",
     "docs/start/one-page.md",
 }
 PAGES = sorted(

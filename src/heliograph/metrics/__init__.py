@@ -14,9 +14,9 @@
         ),
     ]
 
-Definitions are written in code, as here, or loaded from a catalog with `from_catalog`. `Aggregate`
-aggregates their values. This package does not depend on OpenTelemetry; `heliograph.otel` exports
-the data points that `Aggregate` collects.
+To export definitions, pass them to `otel.configure(metrics=definitions)`. To read their values in
+your own process, use an `Aggregate`. `from_catalog` returns the definitions of a catalog. This
+package does not depend on OpenTelemetry.
 """
 
 from __future__ import annotations
