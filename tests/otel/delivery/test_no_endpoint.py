@@ -11,6 +11,7 @@ import pytest
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
 from heliograph.store.inspection import inspect_buffer
+from tests.support.scraping import scrape
 
 
 def test_endpoint_none_sends_and_logs_nothing(caplog: pytest.LogCaptureFixture) -> None:
@@ -23,6 +24,16 @@ def test_endpoint_none_sends_and_logs_nothing(caplog: pytest.LogCaptureFixture) 
         assert bridge.flush().status == "ok"
         assert not bridge.flush().queued["logs"]
     assert caplog.text == ""
+
+
+def test_endpoint_none_counts_no_exports() -> None:
+    telemetry = Telemetry()
+    with otel.configure("none", catalogs="heliograph", telemetry=telemetry) as bridge:
+        telemetry.execute("telemetry.handler.failure", {}, {})
+        bridge.flush()
+
+        assert scrape("heliograph_otel_queue")
+        assert scrape("heliograph_otel_export") == {}
 
 
 @pytest.mark.medium

@@ -26,7 +26,7 @@ from heliograph.otel.delivery.delivery_policy import (
 )
 from heliograph.otel.delivery.export_thread import Reports, Sender
 from heliograph.otel.delivery.health_reports import SignalHealth
-from heliograph.otel.settings.configuration import Destination, Signal
+from heliograph.otel.settings.configuration import NO_ENDPOINT, Destination, Signal
 
 if TYPE_CHECKING:
     from heliograph.store import Store
@@ -87,7 +87,7 @@ class ExportReporter(Reports):
     def attempted(self, signal: Signal, count: int, duration: int, decision: Decision) -> None:
         result = decision.result
         delivered = result.status is ExportStatus.DELIVERED
-        if self._export.handlers:
+        if self._export.handlers and self._destinations[signal].endpoint != NO_ENDPOINT:
             self._export.execute(
                 {"count": count, "duration": duration},
                 {"signal": signal, "result": Ok(None) if delivered else Error(result.code)},
