@@ -258,6 +258,14 @@ def test_sdk_cardinality_overflow_is_reported() -> None:
     assert [finding.rule for finding in findings] == ["too_varied"]
 
 
+def test_metric_defined_in_code_is_only_checked_for_secrets() -> None:
+    origin = build_source(scope="heliograph.metrics")
+
+    assert findings_for(counter_batch("depot.orders", {"country": "de"}, origin=origin)) == []
+    [finding] = findings_for(counter_batch("depot.orders", {"password": "x"}, origin=origin))
+    assert finding.rule == "sensitive"
+
+
 def test_only_option_skips_other_names() -> None:
     validator = validate(
         span_batch("other.thing"),
