@@ -164,3 +164,16 @@ def test_abbreviated_names_tell_gauges_from_idle_counters(store):
 
     # The remaining queries haven't run, so the active subject isn't OK either.
     assert {row.cells["Till"]: row.state for row in rows} == {"1": "Unknown", "idle": "No data"}
+
+
+def test_subjects_with_declared_values_keep_queries_within_the_limit():
+    document = build_catalog(2)
+    metrics = {}
+    for index, metric in enumerate(islice(cycle(document.metrics.values()), 200)):
+        tags = tuple(replace(tag, values=("a",)) for tag in metric.tags)
+        name = span_name(index)
+        metrics[name] = replace(metric, name=name, tags=tags, alert=None)
+
+    queries = longest_queries(replace(document, metrics=metrics))
+
+    assert max(map(len, queries)) < MAX_QUERY_BYTES

@@ -5,6 +5,7 @@
 """
 
 import json
+import re
 from dataclasses import replace
 from functools import partial
 
@@ -216,6 +217,40 @@ def test_subjects_with_the_same_name_have_a_row_per_service(store):
         "spare east": ("OK", None),
         "idle east": ("No data", None),
     }
+
+
+def farm_with_declared_values():
+    text = re.sub(r"brief: (Line|Pump)", r'\g<0>, values: [a, "1", "2", "3", "4"]', CATALOG)
+    return load_text(re.sub(r"[A-Z]+_ALERT", "", text))
+
+
+def zeros(pump, minutes=MINUTES, **labels):
+    """Return the series that `/metrics` has for a pump that has never run."""
+    parts = [{}, *({"suffix": "_bucket", "le": bound} for bound in ("200", "+Inf"))]
+    return [(runs(pump, **part, **labels)[0], dict.fromkeys(minutes, 0)) for part in parts]
+
+
+def test_subject_with_only_zeros_is_ok_while_it_is_reported(store):
+    store.write([*zeros("1"), *zeros("2"), *zeros("3"), *zeros("4", minutes=range(20))])
+    store.write([runs("2", instance="busy"), runs("3", per_minute=0, instance="quiet")])
+    document = farm_with_declared_values()
+
+    states = {pump: state for state, pump in pumps(store, document)}
+
+    assert states == {"1": "OK", "2": "OK", "3": "No data", "4": "No data"}
+    assert problems(store, document) == [REST_IS_OK]
+
+
+def test_idle_service_has_no_problem_and_no_nan(store):
+    store.write(zeros("1"))
+    document = farm_with_declared_values()
+
+    assert problems(store, document) == [REST_IS_OK]
+    [row] = show(store, tables(document)[1])
+    assert str(row) == "OK | a | 1 | east | 0.0 | None | None"
+    assert chart_values(store, document, "Latency, p95") == []
+    queries = [expand_variables(target["expr"]) for target in detail_targets(document)]
+    assert [value for query in queries for _, value in store.query(query, NOW)] == [0]
 
 
 def test_peer_table_omits_expired_peers_but_not_those_of_a_silent_service(store):

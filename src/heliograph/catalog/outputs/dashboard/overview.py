@@ -27,7 +27,6 @@ from heliograph.catalog.outputs.dashboard.panels import (
     build_target,
 )
 from heliograph.catalog.outputs.dashboard.queries import Queries, is_level, short_name
-from heliograph.catalog.outputs.prometheus import has_negative_bound
 from heliograph.catalog.units import conversion
 
 HEIGHT: Final = 21
@@ -182,8 +181,7 @@ def _build_operation_charts(queries: Queries) -> Iterator[Json]:
         if ratio := queries.error_ratio(metric, (), WINDOW):
             error_ratios[name] = ratio
         p95 = queries.quantile(metric, 0.95, (), WINDOW)
-        without_nan = "> -Inf" if has_negative_bound(metric) else ">= 0"
-        latencies[name] = f"{p95} * {float(conversion(metric.unit, 's') or 1):g} {without_nan}"
+        latencies[name] = f"({p95}) * {float(conversion(metric.unit, 's') or 1):g}"
     colors = [
         build_override(name, {"color": {"mode": "fixed", "fixedColor": color}})
         for name, color in zip(rates, cycle(_LINE_COLORS))

@@ -183,6 +183,11 @@ class Queries:
         earlier = last_values(f"[{prometheus.NEW_COUNTER_LOOKBACK}] offset {RECENT}")
         return f"group by ({', '.join(by)}) ({now} > 0 unless {now} == {earlier})"
 
+    def at_zero(self, metrics: Sequence[MetricSpec], by: Sequence[str]) -> str:
+        """Return a query that is 1 for each group that is reporting only zeros for the counters."""
+        values = f"last_over_time({self.any_series(metrics, by)}[{ALIVE_LOOKBACK}])"
+        return f"group without () (max by ({', '.join(by)}) ({values}) == 0)"
+
     def rate(self, metric: MetricSpec, by: Sequence[str], window: str, *matchers: str) -> str:
         """Return the increase per second of a counter, or of a histogram's count."""
         suffix = "_count" if otel_instrument(metric) == "histogram" else ""
@@ -223,14 +228,16 @@ class Queries:
         return f"clamp_max(({failed} or 0 * {total}) / ({total} > 0), 1)"
 
     def quantile(self, metric: MetricSpec, share: float, by: Sequence[str], window: str) -> str:
-        """Return a quantile of a histogram, or the mean of a summary."""
+        """Return a quantile of a histogram, or the mean of a summary, if it has had events."""
 
         def increase_of(suffix: str) -> str:
             return increase_from_zero(self.series(metric, suffix=suffix), window)
 
         if metric.instrument == "summary":
-            return prometheus.mean(by, increase_of)
-        return prometheus.quantile(share, by, increase_of)
+            value = prometheus.mean(by, increase_of)
+        else:
+            value = prometheus.quantile(share, by, increase_of)
+        return f"{value} > -Inf"  # drops the NaN of a window without events
 
 
 def join_labels(query: str, target: str, separator: str, labels: Sequence[str]) -> str:

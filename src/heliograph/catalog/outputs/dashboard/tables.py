@@ -233,5 +233,5 @@ def _find_columns(queries: Queries) -> Iterator[_Column]:
                 if ratio := queries.error_ratio(metric, by, RECENT):
                     yield _Column(f"{title} errors", ratio, "percentunit")
             statistic = "mean" if metric.instrument == "summary" else "p95"
-            without_nan = f"{queries.quantile(metric, 0.95, by, RECENT)} > -Inf"
-            yield _Column(f"{title} {statistic}", without_nan, unit_id(metric))
+            value = queries.quantile(metric, 0.95, by, RECENT)
+            yield _Column(f"{title} {statistic}", value, unit_id(metric))
