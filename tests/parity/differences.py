@@ -23,13 +23,13 @@ class Difference(Enum):
 
     ZEROS = (
         "Known series start at zero",
-        "opentelemetry/limits.md#the-prometheus-endpoint",
+        "opentelemetry/limits.md#zeros",
         "scrape",
         "standalone",
     )
     ZEROS_ONLY_WITHOUT_TAGS = (
         "A definition in code only starts at zero if it has no tags",
-        "opentelemetry/limits.md#the-prometheus-endpoint",
+        "opentelemetry/prometheus.md#series-that-start-at-zero",
         "scrape code",
     )
     NO_COUNT_WITH_NEGATIVE_BOUND = (

@@ -89,6 +89,8 @@ def _declarations(traits: frozenset[str], emitter: Emitter) -> dict[str, Any]:
     arguments: dict[str, Any] = {"telemetry": emitter.telemetry}
     if "code" in traits:
         arguments["metrics"] = quarry.definitions()
+        # This is an application without catalogs. Discovery would find the repository's own.
+        arguments |= {"catalogs": Catalog([]), "undeclared": "export"}
     elif not isinstance(emitter, ModuleEmitter):
         arguments["catalogs"] = Catalog([load_text(quarry.catalog_text())])
     return arguments
