@@ -238,6 +238,35 @@ def test_dispatched_message_and_its_loop_keep_their_own_fields(collector, around
     assert spans["later"].attributes == {"guest": "cy", "hotel": "Blue", "room": "later"}
 
 
+HANDLING_LATER = """
+import heliograph
+from heliograph import otel
+from opentelemetry import trace
+
+otel.configure(auto_instrument=True, exit_timeout=60)
+tracer = trace.get_tracer("queue")
+
+for name, guest in ("first", "ann"), ("second", None):
+    with tracer.start_as_current_span("receive", kind=trace.SpanKind.CONSUMER):
+        span = tracer.start_span(name, kind=trace.SpanKind.CONSUMER)
+    heliograph.bind(hotel="Blue")
+    with heliograph.bind(step="decode"):
+        pass
+    with trace.use_span(span, end_on_exit=True):
+        if guest:
+            heliograph.bind(guest=guest)
+"""
+
+
+@pytest.mark.thorough
+def test_message_that_becomes_current_after_a_binding_still_limits_its_fields(collector):
+    run_script(HANDLING_LATER, export_to=collector)
+
+    spans, _ = by_name(collector)
+    assert spans["first"].attributes["guest"] == "ann"
+    assert spans["second"].attributes == {"hotel": "Blue"}
+
+
 POLLING_WITH_NESTED_CONTEXT = POLLING.replace(
     "heliograph.bind(guest=guest)",
     "with eval(sys.argv[1]): heliograph.bind(guest=guest)",
