@@ -217,5 +217,22 @@ def is_running(pid: int) -> bool:
     return True
 
 
+def test_gevent_subprocess_is_not_reported_as_a_fork(start: Start, port: int) -> None:
+    require_module("gevent")
+    program = f"""from gevent import monkey; monkey.patch_all()\n{SETUP}
+import select, subprocess
+server = web.serve(int(os.environ["PORT"]))
+subprocess.run([sys.executable, "-c", ""])
+print("started", flush=True)
+select.select([0], [], [])
+server.shutdown()
+"""
+    process = start(program, HELIOGRAPH_MULTIPROCESS_DIR="")
+    read_line(process)
+    assert scrape_jams(port) == 0  # the server's thread checks for forks after each request
+
+    assert process.communicate(timeout=WAIT_TIMEOUT_S) == ("", "")
+
+
 def test_importing_the_package_does_not_load_the_server() -> None:
     run_python("-c", "import sys, heliograph.web; assert 'http.server' not in sys.modules")

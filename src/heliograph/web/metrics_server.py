@@ -18,7 +18,7 @@ import threading
 import time
 from typing import Final
 
-from heliograph._util.forks.threads import BackgroundThread
+from heliograph._util.forks.threads import BackgroundThread, is_starting_subprocess
 from heliograph._util.hosts import is_host
 from heliograph.metrics.aggregate import attached
 from heliograph.metrics.shared.directory import PORT_LOCKS, DirectoryError, SharedDirectory
@@ -235,7 +235,8 @@ def _may_create_directory() -> bool:
 def _count_fork() -> None:
     # The server's thread logs the warning, because other fork hooks may still hold logging locks.
     global _fork_count  # noqa: PLW0603 - a fork concerns the whole process
-    _fork_count += 1
+    if not is_starting_subprocess():
+        _fork_count += 1
 
 
 if hasattr(os, "register_at_fork"):  # absent on Windows
