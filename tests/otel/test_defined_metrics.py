@@ -119,6 +119,20 @@ def test_definition_replaces_the_histogram_of_an_undeclared_span(collector, tele
     assert collector.span("depot.pack")
 
 
+def test_definition_with_the_prometheus_name_of_a_spans_histogram_replaces_it(collector):
+    definition = metrics.summary(
+        "depot_pack_duration_seconds",
+        event=heliograph.Span("depot.pack"),
+        measurement="duration",
+        unit="s",
+    )
+    with exporting(collector, metrics=[definition]) as app:
+        with app.telemetry.span("depot.pack"):
+            pass
+
+        assert scrape("depot_")["depot_pack_duration_seconds_count"] == 1
+
+
 def test_exemplar_refers_to_the_undeclared_span_that_it_measures(collector, telemetry):
     with exporting(collector, metrics=[pack_duration()], telemetry=telemetry):
         with telemetry.span("depot.ship"), telemetry.span("depot.pack"):
@@ -161,6 +175,13 @@ def test_recorded_span_is_reported_unless_it_is_dropped_on_purpose(
     assert len(warnings_of(caplog)) == count
 
 
+def test_recorded_event_is_not_logged_while_metrics_are_off(collector):
+    with exporting(collector, metrics=[orders()], signals=["logs"]) as app:
+        app.telemetry.execute("depot.ordered", {}, {"customer": "ann"})
+
+    assert collector.logs == []
+
+
 def test_other_undeclared_event_of_the_namespace_is_still_logged(collector):
     with exporting(collector, metrics=[orders()]) as app:
         app.telemetry.execute("depot.opened", {})
@@ -176,7 +197,9 @@ def test_other_undeclared_event_of_the_namespace_is_still_logged(collector):
         ([metrics.counter], "pass definitions"),
         ([orders(), orders(tags=["country"])], "twice"),
         ([metrics.counter("mill.jams", event="mill.jammed")], "catalog 'mill'"),
-        ([metrics.counter("Mill_jams", event="mill.jammed")], "catalog 'mill'"),
+        ([metrics.counter("Mill.Jams", event="mill.jammed")], "catalog 'mill'"),
+        ([metrics.counter("mill_jams_total", event="mill.jammed")], "catalog 'mill'"),
+        ([orders(), metrics.counter("depot_orders", event="depot.ordered")], "twice"),
     ],
 )
 @pytest.mark.parametrize("setup", [otel.configure, otel.instrument])
@@ -206,6 +229,13 @@ def test_equal_definitions_are_the_same_settings(collector, start_export):
 
     assert first is second
     assert third is not first
+
+
+def test_replacement_names_the_definitions_that_it_omits(collector, start_export, caplog):
+    start_export(collector, metrics=[orders(), metrics.sum("depot.sent.kg")])
+    start_export(collector, metrics=[orders(tags=["country"])])
+
+    assert "omits depot.sent.kg, so" in caplog.text
 
 
 def test_second_bridge_may_not_send_a_definition_twice(collector, start_export):
@@ -257,11 +287,12 @@ def configure():
     functions = {"named": named, "lambda": lambda _: True, "object": operator.itemgetter("grain")}
     otel.configure("none", service_name="mill", catalogs=["mill.yaml"], metrics=[
         metrics.counter("mill.plain", event="mill.jammed"),
-        metrics.counter("mill.kept", event="mill.jammed", keep=functions[sys.argv[1]]),
+        metrics.counter("mill.kept", event="depot.sent", keep=functions[sys.argv[1]]),
     ])
 
 def job():
-    heliograph.execute("mill.jammed", {}, {"grain": "rye"})
+    heliograph.execute("mill.jammed", {})
+    heliograph.execute("depot.sent", {}, {"grain": "rye"})
 
 if sys.argv[2] == "import":
     configure()

@@ -50,7 +50,7 @@ class ProviderBackend(Backend):
             parts.spans = create_spans(tracer_provider=providers["traces"], attribute_limits=limits)
         if "metrics" in providers:
             parts.metrics = MeterBridge(parts.catalog, providers["metrics"], parts.telemetry)
-            parts.define_metrics(options.metrics)
+        parts.define_metrics(options.metrics)
         backend = cls(parts)
         backend.providers = providers
         backend._global_signals = [

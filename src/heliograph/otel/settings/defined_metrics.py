@@ -5,11 +5,13 @@ from __future__ import annotations
 
 import logging
 import pickle
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
 from typing import Any, Final
 
 from heliograph._util.files.problems import shorten
+from heliograph.catalog.exported import OtelInstrument
+from heliograph.metrics.aggregate import instrument_of
 from heliograph.metrics.definitions import Definition
 from heliograph.otel.process.bridge_registry import running_bridges
 from heliograph.otel.settings.variable_parsing import ConfigurationError, Fault
@@ -21,7 +23,7 @@ class DefinedMetrics:
     """Validated definitions, which compare by value and can be passed to a spawned child.
 
     Attributes:
-        events: The events that the metrics use.
+        events: The events that the metrics use, even if a spawned child couldn't get all of them.
 
     Raises:
         ConfigurationError: An item is not a definition, or two have the same name.
@@ -29,27 +31,29 @@ class DefinedMetrics:
 
     def __init__(self, argument: Any = ()) -> None:
         is_collection = isinstance(argument, Iterable) and not isinstance(argument, str)
-        self._by_name: dict[str, Definition] = {}
+        self._definitions: list[Definition] = []
+        self._names: set[tuple[str, str]] = set()
         faults = []
         for item in argument if is_collection else [argument]:
             if not isinstance(item, Definition):
                 fix = "pass definitions, such as heliograph.metrics.counter(...)"
                 faults.append(Fault("metrics", f"has {shorten(repr(item))}", fix))
-            elif item.name in self:
+            elif item in self:
                 faults.append(Fault("metrics", f"has {item.name} twice", "rename one of them"))
             else:
-                self._by_name[_normalize(item.name)] = item
+                self._definitions.append(item)
+                self._names |= _names_of(item.name, item.unit, instrument_of(item))
         if faults:
             raise ConfigurationError(faults)
-        self.events: frozenset[str] = frozenset(
-            event for metric in self for event in (*metric.events, *metric.ended_by)
-        )
+        events = frozenset(event for item in self for event in (*item.events, *item.ended_by))
+        is_copy = isinstance(argument, DefinedMetrics)
+        self.events: frozenset[str] = argument.events if is_copy else events
 
     def __iter__(self) -> Iterator[Definition]:
-        return iter(self._by_name.values())
+        return iter(self._definitions)
 
-    def __contains__(self, name: str) -> bool:
-        return _normalize(name) in self._by_name
+    def __contains__(self, definition: Definition) -> bool:
+        return self.clashes(definition.name, definition.unit, instrument_of(definition))
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, DefinedMetrics) and self._values() == other._values()
@@ -59,26 +63,20 @@ class DefinedMetrics:
     def _values(self) -> Mapping[str, list[object]]:
         return {definition.name: _values_of(definition) for definition in self}
 
-    def reject_clashes(self, catalogs: Mapping[str, Iterable[str]]) -> None:
-        """Raise `ConfigurationError` if one of the catalogs' metric names is also defined here."""
-        fix = "rename the definition, or remove one of the two"
-        faults = [
-            Fault("metrics", f"has {name}, which the catalog {catalog!r} declares too", fix)
-            for catalog, names in catalogs.items()
-            for name in names
-            if name in self
-        ]
-        if faults:
-            raise ConfigurationError(faults)
+    def clashes(self, name: str, unit: str, instrument: OtelInstrument) -> bool:
+        """Return whether a metric has the name of a definition, over OTLP or in Prometheus."""
+        return bool(self._names) and not self._names.isdisjoint(_names_of(name, unit, instrument))
 
     def __reduce__(self) -> tuple[Any, ...]:
         # Pickle each one separately, so that a lambda doesn't cost the child its other settings.
-        return _restore, ([(item.name, _has_function(item), _pickle(item)) for item in self],)
+        items = [(item.name, _has_function(item), _pickle(item)) for item in self]
+        return _restore, (items,), {"events": self.events}
 
 
-def _normalize(name: str) -> str:
-    """Return a key that is equal for names that OpenTelemetry or Prometheus would confuse."""
-    return name.lower().replace("_", ".")
+def _names_of(name: str, unit: str, instrument: OtelInstrument) -> set[tuple[str, str]]:
+    from heliograph.catalog.prometheus_names import metric_name  # most setups never need it
+
+    return {("otlp", name.lower()), ("prometheus", metric_name(name, unit, instrument))}
 
 
 def _values_of(definition: Definition) -> list[object]:
@@ -96,27 +94,30 @@ def _pickle(definition: Definition) -> bytes | None:
         return None
 
 
-def _restore(items: Iterable[tuple[str, bool, bytes | None]]) -> DefinedMetrics:
+def _unpickle(pickled: bytes | None) -> Definition | None:
+    try:
+        return None if pickled is None else pickle.loads(pickled)  # noqa: S301 - from the parent
+    except Exception:  # noqa: BLE001 - this imports the function's module; the caller reports it
+        return None
+
+
+def _restore(items: Sequence[tuple[str, bool, bytes | None]]) -> DefinedMetrics:
     """Rebuild the parent's definitions in a spawned child, which has imported the main module."""
+    # Unpickle first, because that may import a module that configures its own definitions.
+    copies = {name: _unpickle(pickled) for name, _, pickled in items}
     identities = [getattr(bridge, "identity", None) for bridge in running_bridges()]
-    at_import = {
-        definition.name: definition
-        for identity in filter(None, identities)
-        for definition in identity.metrics
-    }
+    at_import = {item.name: item for known in filter(None, identities) for item in known.metrics}
     definitions = []
-    for name, has_function, pickled in items:
+    for name, has_function, _ in items:
         # Even if a function can be copied, the copy may not compare equal to the child's own.
-        if has_function and name in at_import:
-            definitions.append(at_import[name])
-            continue
-        try:
-            definitions.append(pickle.loads(pickled or b""))  # noqa: S301 - from the parent
-        except Exception:  # noqa: BLE001 - unpickling imports the function's module
+        definition = at_import[name] if has_function and name in at_import else copies[name]
+        if definition is None:
             _log.warning(
                 "This child process doesn't record the metric %s, because it can't get one of its "
                 "functions. Use module-level functions, or call `configure` when the main module "
                 "is imported",
                 name,
             )
+        else:
+            definitions.append(definition)
     return DefinedMetrics(definitions)

@@ -16,6 +16,7 @@ from heliograph import default
 from heliograph._core.declared_catalogs import declared
 from heliograph.catalog import Catalog
 from heliograph.catalog.errors import CatalogError
+from heliograph.catalog.exported import otel_instrument
 from heliograph.otel.process import hooks
 from heliograph.otel.process.bridge_registry import registry
 from heliograph.otel.settings.catalogs import select_catalogs
@@ -43,6 +44,7 @@ from heliograph.otel.settings.variable_parsing import (
     PROVIDER_KINDS,
     ConfigurationError,
     Environment,
+    Fault,
     global_provider,
 )
 
@@ -81,11 +83,22 @@ def resolve_common_options(options: _Options) -> _Options:
 
 def _reject_metric_clashes(options: CommonOptions, catalog: Catalog) -> None:
     """Raise `ConfigurationError` if a catalog declares one of the metrics that are in code."""
-    if options.metrics:
-        names = {document.name: document.metrics for document in catalog.documents}
-        if options.catalogs is None:  # the bridge is going to add the generated modules
-            names = {name: data["metrics"] for name, data in declared.copy().items()} | names
-        DefinedMetrics(options.metrics).reject_clashes(names)
+    if not options.metrics:
+        return
+    defined = DefinedMetrics(options.metrics)
+    clashes = {
+        metric.name: metric.catalog
+        for metric in catalog.metrics.values()
+        if defined.clashes(metric.name, metric.unit, otel_instrument(metric))
+    }
+    if options.catalogs is None:  # the bridge is going to add the generated modules
+        names = {definition.name for definition in defined}
+        for module, data in declared.copy().items():
+            clashes |= dict.fromkeys(names.intersection(data["metrics"]), module)
+    if clashes:
+        fix = "rename the definition, or remove one of the two"
+        problems = [f"repeats {name} of the catalog {clashes[name]!r}" for name in clashes]
+        raise ConfigurationError([Fault("metrics", problem, fix) for problem in problems])
 
 
 def _disabled_hooks(argument: Any) -> Collection[str]:
