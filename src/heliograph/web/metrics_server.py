@@ -2,8 +2,8 @@
 """The server behind `web.serve`, and the rules for which worker holds its port.
 
 The kernel decides who holds the port: every worker that can read the totals keeps trying to bind
-it. The one that succeeds then takes the port's lock in the shared directory. That lock only tells
-the other workers that the port is in use by their own service, which is no conflict. The kernel
+it. The one that succeeds then takes the port's lock in the shared directory. From that lock, the
+other workers know that their own service uses the port, so they don't report a conflict. The kernel
 releases both however a process exits, and a forked child keeps neither.
 """
 

@@ -62,7 +62,7 @@ def _belongs_to_application(document: Document, *, is_discovered: bool) -> bool:
     return is_listed or not (is_discovered and _is_installed(document.name, document.file))
 
 
-@lru_cache(maxsize=1024)  # every scrape asks, and the answer comes from the file system
+@lru_cache(maxsize=1024)  # avoids accessing the file system in every scrape
 def _is_built_in(file: str) -> bool:
     return Path(os.path.realpath(file)).is_relative_to(os.path.realpath(builtin_folder()))
 
