@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 import sys
 import threading
-from itertools import count
+from itertools import cycle
 
 import pytest
 from opentelemetry.sdk.metrics import MeterProvider
@@ -31,10 +31,12 @@ LINES = histogram("shop.order.lines", event="shop.order.placed", measurement="li
 @pytest.mark.medium
 def test_fork_succeeds_while_all_locks_are_contended(tmp_path, monkeypatch):
     monkeypatch.setattr(locks, "_ACQUIRE_TIMEOUT_S", 1000.0)  # so that a deadlock can't time out
-    telemetry, provider, numbers = Telemetry(), MeterProvider(shutdown_on_exit=False), count()
+    telemetry, provider = Telemetry(), MeterProvider(shutdown_on_exit=False)
+    # Each directory keeps a descriptor open, and pyserial fails in later tests beyond 1,024.
+    numbers = cycle(range(20))
 
     def share():
-        """Use a new directory each time, which the first event opens."""
+        """Use another directory each time, which the first event opens."""
         workers = Workers(tmp_path / str(next(numbers)), "shop")
         with Aggregate([ORDERS], telemetry=telemetry, workers=workers) as aggregate:
             telemetry.execute("shop.order.placed", {})
