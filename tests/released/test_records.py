@@ -9,7 +9,8 @@ import pytest
 
 from tests.released.releases import RECORDS_DIR, RELEASES, ROOT, Release
 
-# Each commit, and the stored data that its record must contain. Never remove an entry.
+# The commits that the compatibility promise covers, including those without a version of their own,
+# and the stored data that each record must contain. Never remove an entry.
 REQUIRED_DATA = {
     "d3764c0": [
         "written/membership-a.state",
