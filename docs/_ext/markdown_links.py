@@ -29,8 +29,6 @@ LIST_ENTRY = re.compile(r"(?m)^- \[(.+?)\]\(([\w./-]+)\.md\)")
 REFERENCE_ENTRY = re.compile(r"(?m)^(?:\||- \[).*?\]\(([\w./-]+)\.md\)")
 # In these indexes, the pages under a subheading belong to other sections' sidebars.
 REFERENCE_INDEXES = ("reference/api/index", "reference/events/index")
-# Only the upgrade page links to this one, so the sidebar omits it.
-EARLIER_UPGRADES = "upgrading-earlier"
 # An orphan needn't be in the navigation.
 ORPHAN = "---\norphan: true\n---\n"
 
@@ -55,9 +53,7 @@ def convert_links(app: Sphinx, docname: str, source: list[str]) -> None:
 def add_navigation(_app: Sphinx, docname: str, source: list[str]) -> None:
     """Append toctrees to an index page, so that the sidebar shows its entries below it."""
     sections = re.split(r"(?m)^(?=## )", source[0])
-    if docname == EARLIER_UPGRADES:
-        source[0] = ORPHAN + source[0]
-    elif docname in REFERENCE_INDEXES:
+    if docname in REFERENCE_INDEXES:
         source[0] += format_toctree(REFERENCE_ENTRY.findall(sections[0]))
     elif docname == "index":
         for section in sections[1:]:

@@ -14,7 +14,6 @@ from tests.docs.api_entries import list_entries, resolve_entry
 from tests.support.processes import REPOSITORY
 
 DOCS = REPOSITORY / "docs"
-EARLIER_UPGRADES = DOCS / "upgrading-earlier.md"
 DIRECTORIES = (REPOSITORY, DOCS, REPOSITORY / "examples")
 PAGES = sorted(
     {
@@ -55,16 +54,9 @@ def test_every_page_is_in_an_index():
     pages = {page for page in PAGES if page.is_relative_to(DOCS) and not is_placeholder(page)}
     indexed = {target for page in pages if page.name == "index.md" for target in linked_from(page)}
 
-    missing = pages - indexed - {DOCS / "index.md", EARLIER_UPGRADES}
+    missing = pages - indexed - {DOCS / "index.md"}
 
     assert missing == set(), "list them in the index.md of their section"
-
-
-@pytest.mark.medium
-def test_only_the_upgrade_page_links_to_earlier_upgrades():
-    linking = [page for page in PAGES if EARLIER_UPGRADES in linked_from(page)]
-
-    assert linking == [DOCS / "upgrading.md"]
 
 
 def test_api_links_need_an_entry_on_that_page(tmp_path):
