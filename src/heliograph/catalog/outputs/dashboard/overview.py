@@ -145,7 +145,8 @@ def _build_process_count(queries: Queries) -> Json:
 
 
 def _build_subject_counts(queries: Queries, scores: Sequence[str]) -> list[Json]:
-    title = f"{tables.subject_noun(queries)} count"
+    """Count the rows of the status table, where a subject appears once for each service."""
+    title = f"{tables.subject_noun(queries)}-service pairs"
     total = _summarize_table(_SUBJECT_COUNT_ID, title, "count", _SUBJECTS_ID, scores)
     healthy = _summarize_table(_HEALTHY_COUNT_ID, "Of these, OK", "count", _SUBJECTS_ID, scores)
     healthy["transformations"].append(_filter_ok_rows("include", scores))
