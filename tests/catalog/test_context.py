@@ -62,8 +62,7 @@ def test_context_field_has_no_lint_findings() -> None:
 def test_reference_page_lists_context_fields() -> None:
     page = markdown.render(shop())
 
-    assert "`user`</a>: int, optional" in page
-    assert "`user` | int | Who asks. Attribute: `shop.user`. High cardinality |" in page
+    assert "`user` | int, optional | Who asks. Attribute: `shop.user`. High cardinality |" in page
 
 
 @pytest.mark.parametrize(

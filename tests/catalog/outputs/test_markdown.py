@@ -16,7 +16,7 @@ from markdown_it import MarkdownIt
 
 from heliograph.catalog.exported import attribute_type
 from heliograph.catalog.loading.loader import load_document, load_text
-from heliograph.catalog.model import Document, FieldSpec
+from heliograph.catalog.model import STANDARD_MEASUREMENTS, STANDARD_METADATA, Document, FieldSpec
 from heliograph.catalog.outputs import markdown
 from heliograph.catalog.outputs.markdown import escaped
 from heliograph.catalog.prometheus_names import alert_name
@@ -51,8 +51,7 @@ def test_sphinx_builds_the_pages_without_a_warning(
     assert built.returncode == 0, built.stderr
     page = (tmp_path / "html" / "all.html").read_text()
     assert 'id="event-all-everything"' in page or 'id="event-all.everything"' in page
-    assert 'href="#field-secret"' in page
-    assert page.count('id="field-secret"') == 1
+    assert 'href="#event-all-everything"' in page
     assert "code | bar" in re.sub("<[^>]+>", "", page)
 
 
@@ -87,14 +86,19 @@ def test_every_link_has_its_target(any_catalog: Document) -> None:
 @pytest.mark.parametrize(
     "line",
     [
-        '- <a href="#field-count">`count`</a>: int, `{order}`',
-        '- <a href="#field-amount">`amount`</a>: float, `EUR`, optional',
+        "| [`shop.order.placed`](#event-shop.order.placed) | A customer ordered |",
+        "| `count` | int, `{order}` | How many. Attribute: `shop.count` |",
         (
-            '| <a id="field-order_id"></a>`order_id` | string | Number of the order. '
+            "| `amount` | float, `EUR`, optional | What it costs. Examples: `12`. "
+            "Attribute: `shop.amount` |"
+        ),
+        (
+            "| `order_id` | string | Number of the order. "
             "Examples: `A-17`. Attribute: `shop.order_id`. High cardinality |"
         ),
         "Exported as a log record with severity info. Stability: development.",
         "Exported as a span named `shop.checkout`, of kind internal. Stability: development.",
+        "| Prometheus name | `shop_orders_total` |",
         "| Instrument | sum (counter) |",
         "| Event | [`shop.order.placed`](#event-shop.order.placed) |",
         "| Measurement | `count` |",
@@ -116,6 +120,10 @@ def test_shop_page_contains_the_expected_line(shop_catalog: Document, line: str)
         "| `all.silent` | [`all.quiet`](#event-all.quiet) |  |",
         "| Include if | `class` is `a`, `b` and `one_of_very_many_words` is `gamma_ray` |",
         "| Exclude if | `class` is `c` |",
+        "| [`all.old`](#event-all.old) | Nobody needs it (deprecated) |",
+        "| Instrument | histogram |",
+        "| Instrument | counter |",
+        "| Instrument | last value (gauge) |",
         "| Buckets | 0.1, 1 |",
         "| Buckets | exponential, base 2 |",
         "| Cardinality limit | 10 series |",
@@ -155,8 +163,8 @@ def test_page_with_every_feature_contains_the_expected_line(
         ),
     ],
 )
-def test_field_is_described_once(full_catalog: Document, row: str) -> None:
-    assert markdown.render(full_catalog).count(f"</a>{row} |\n") == 1
+def test_row_describes_the_field(full_catalog: Document, row: str) -> None:
+    assert f"| {row} |" in markdown.render(full_catalog).splitlines()
 
 
 def find_section(page: str, label: str) -> str:
@@ -164,19 +172,19 @@ def find_section(page: str, label: str) -> str:
     return re.split(r"(?m)^(?:<a id=|## )", page.split(f"\n({label})=\n")[1])[0]
 
 
-def find_field_rows(page: str, section: str, key: str) -> list[str]:
-    """Return the rows of the field table that a section's links for `key` lead to."""
-    return [
-        row
-        for anchor in re.findall(rf'<a href="#([\w-]+)">`{key}`</a>', section)
-        for row in re.findall(rf'(?m)^\| <a id="{anchor}"></a>(.*)', page)
-    ]
+def find_introduction(page: str, heading: str) -> str:
+    """Return the text of a top-level section up to its first entry."""
+    return re.split(r"(?m)^(?:<a id=|## )", page.partition(f"\n## {heading}\n")[2])[0]
+
+
+def find_rows(section: str, key: str) -> list[str]:
+    return re.findall(rf"(?m)^\| `{key}` \|.*", section)
 
 
 def describes(row: str, field: FieldSpec) -> bool:
-    """Return whether a row of the field table has every fact about a field."""
+    """Return whether a table row has every fact about a field."""
     texts = [field.brief, field.note, field.deprecated and field.deprecated.note]
-    facts = [f"`{field.key}`", f"| {field.type}"]
+    facts = [f"`{field.key}`", f"`{field.name}`", f"| {field.type}"]
     facts += [escaped(text, in_table=True).rstrip(".") for text in texts if text]
     facts += [f"`{field.unit}`"] if field.unit else []
     facts += [f"`{field.attribute}`"] if attribute_type(field) else []
@@ -195,7 +203,7 @@ def describes(row: str, field: FieldSpec) -> bool:
     [*sorted(CATALOGS.glob("*.yaml")), *sorted(CATALOGS.glob("beam/*.yaml"))],
     ids=lambda path: path.relative_to(CATALOGS).as_posix(),
 )
-def test_every_fact_about_a_field_is_reachable_from_its_events(path: Path) -> None:
+def test_each_field_is_described_with_its_event_or_span(path: Path) -> None:
     document = load_document(path)
     page = markdown.render(document)
 
@@ -203,20 +211,71 @@ def test_every_fact_about_a_field_is_reachable_from_its_events(path: Path) -> No
         if event.alias_of is not None:
             continue
         section = find_section(page, f"event-{event.name}")
-        if event.span is not None:
-            section += find_section(page, f"span-{event.span}")
-        inherited = "".join(re.findall("before the failure: .*", section))
         for use in (*event.measurements, *event.metadata):
-            rows = find_field_rows(page, section, use.key)
-            assert any(describes(row, use.field) for row in rows), (event.name, use.key)
-            if f"`{use.key}`" in inherited:
+            rows = find_rows(section, use.key)
+            if event.span is not None:
+                rows += find_rows(find_section(page, f"span-{event.span}"), use.key)
+            if re.search(f"the standard fields .*`{use.key}`", section):
+                rows += find_rows(find_introduction(page, "Spans"), use.key)
+            if re.search(f"before the failure: .*`{use.key}`", section):
                 assert not use.required
-                continue
-            notes = [use.field.type]
-            notes += [f"`{use.field.unit}`"] if use.field.unit else []
-            notes += ["**sensitive**"] if use.field.sensitive else []
-            notes += [] if use.required else ["optional"]
-            assert f"`{use.key}`</a>: {', '.join(notes)}\n" in section, event.name
+                rows += find_rows(find_section(page, f"event-{event.span}.stop"), use.key)
+            else:
+                rows = [row for row in rows if (", optional |" not in row) == use.required]
+            assert any(describes(row, use.field) for row in rows), (event.name, use.key)
+
+
+def test_event_has_one_table_with_its_measurements_and_metadata(shop_catalog: Document) -> None:
+    section = find_section(markdown.render(shop_catalog), "event-shop.order.placed")
+
+    assert re.findall(r"(?m)^\| (.+?) \|", section) == [
+        "Key",
+        "---",
+        "**Measurements**",
+        "`count`",
+        "`amount`",
+        "**Metadata**",
+        "`order_id`",
+    ]
+
+
+def test_standard_fields_of_spans_are_described_once(full_catalog: Document) -> None:
+    page = markdown.render(full_catalog)
+
+    for key in (*STANDARD_MEASUREMENTS, *STANDARD_METADATA):
+        assert len(find_rows(page, key)) == 1, key
+
+
+def test_overview_links_to_every_span_event_and_metric(any_catalog: Document) -> None:
+    page = markdown.render(any_catalog)
+
+    links = re.findall(r"(?m)^\| \[`.+?`\]\(#(.+?)\) \| \S", find_introduction(page, "Overview"))
+
+    assert re.findall(r"(?m)^## (.+)", page)[0] == "Overview"
+    assert links == re.findall(r"(?m)^\(((?:span|event|metric)-.+)\)=\n\n### ", page)
+
+
+def test_pipes_and_newlines_stay_in_their_table_cells() -> None:
+    brief = '"a | b `c | d`"'
+    note = r'"First\n\nsecond"'  # unlike a brief, a note may have several lines
+    document = load_text(f"""
+        catalog: shop
+        version: 1.0.0
+        brief: A shop
+        fields:
+          till: {{type: string, brief: {brief}, note: {note}}}
+        events:
+          shop.sold: {{brief: {brief}, metadata: [till]}}
+        spans:
+          shop.pay: {{brief: {brief}, metadata: [till]}}
+        metrics:
+          shop.sales: {{brief: {brief}, instrument: counter, event: shop.sold}}
+        """)
+
+    html = MarkdownIt("commonmark").enable("table").render(markdown.render(document))
+
+    assert html.count("<td>a | b <code>c | d</code>") == 5  # three in the overview, and two fields
+    assert html.count("First second. Attribute: <code>shop.till</code></td>") == 2
 
 
 def test_fields_that_share_a_key_or_a_name_have_separate_rows() -> None:
@@ -238,13 +297,14 @@ def test_fields_that_share_a_key_or_a_name_have_separate_rows() -> None:
     )
 
     def find_row(event: str, key: str) -> str:
-        (row,) = find_field_rows(page, find_section(page, f"event-shop.{event}"), key)
+        (row,) = find_rows(find_section(page, f"event-shop.{event}"), key)
         return row
 
-    assert find_row("sold", "id").startswith("`id` (order) | string | Order number")
-    assert find_row("stocked", "id").startswith("`id` (shelf) | int | Shelf number")
-    assert "sensitive" not in find_row("find.exception", "reason")
+    assert find_row("sold", "id").startswith("| `id` | string | Order number. Declared as `order`")
+    assert find_row("stocked", "id").startswith("| `id` | int | Shelf number. Declared as `shelf`")
     assert "sensitive" in find_row("pay.exception", "reason")
+    assert find_rows(find_section(page, "event-shop.find.exception"), "reason") == []
+    assert "sensitive" not in find_introduction(page, "Spans")
 
 
 @pytest.mark.parametrize(
