@@ -276,6 +276,21 @@ class TestModboss:
         assert [use.field.attribute for use in event.metadata if use.key == key] == [None]
 
 
+@pytest.mark.parametrize(
+    ("catalog", "mark", "originals"),
+    [
+        ("partisan", "(from Erlang's Partisan)", {*PARTISAN, *HEARTBEATS}),
+        ("modboss", "(from Elixir's ModBoss)", set(MODBOSS)),
+    ],
+)
+def test_briefs_mark_exactly_the_original_events(
+    catalog: str, mark: str, originals: set[str]
+) -> None:
+    events = load(catalog).events.values()
+
+    assert {event.name for event in events if mark in event.brief} == originals
+
+
 class Row(NamedTuple):
     """A row of the page that compares the events with their originals."""
 
