@@ -243,10 +243,10 @@ def test_send_retries_while_the_collector_throttles(
 def test_send_ignores_the_export_settings_of_a_service(
     run_cli: RunCli, workdir: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("HELIOGRAPH_AUTO_INSTRUMENT", "true")
     monkeypatch.setenv("HELIOGRAPH_MULTIPROCESS_DIR", str(workdir / "workers"))
     with exporting("none", PLANT_YAML) as app:
         emit_numbered(app.telemetry, 1)
+    monkeypatch.setenv("HELIOGRAPH_AUTO_INSTRUMENT", "true")
     # The former variable names are ignored too, even if their values conflict.
     monkeypatch.setenv("HELIOGRAPH_EVERYTHING", "TRUE")
     monkeypatch.setenv("HELIOGRAPH_WORKERS", str(workdir / "workers"))

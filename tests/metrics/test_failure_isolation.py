@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from heliograph import Telemetry, metrics
-from heliograph.metrics import points
 from heliograph.metrics.aggregators import LastValue
 from heliograph.metrics.points import MetricPoints, NumberPoint
 from heliograph.metrics.prometheus_text import exposition
@@ -21,11 +20,6 @@ if TYPE_CHECKING:
 LEVEL = metrics.last_value("tank.level", event="tank.read", measurement="level")
 READS = metrics.counter("tank.reads", event="tank.read")
 VALID = MetricPoints(READS, "cumulative", (NumberPoint({}, 0, 0, 1),))
-
-
-@pytest.fixture(autouse=True)
-def _reset_warnings() -> None:
-    points._warn_of_omitted_metric.cache_clear()
 
 
 @pytest.mark.parametrize("is_shared", [False, True])

@@ -206,7 +206,6 @@ class SlowCollector:
 def test_hung_or_failing_collector_does_not_affect_others(
     register, start_prometheus_bridge, clock, caplog
 ):
-    collectors._report_once.cache_clear()  # other tests have slow collectors too
     slow = register(SlowCollector(clock))
     rooms = register(Rooms("rooms"))
     register(Broken("broken"))

@@ -264,7 +264,6 @@ def test_renamed_sdk_context_attribute_is_logged_once(caplog):
     class RenamedSpan(ReadableSpan):
         context = original
 
-    tail_sampling._warn_threshold_unsupported.cache_clear()
     span = ReadableSpan("current SDK", original)
     tail_sampling._set_threshold(span, 1 << 55)
     assert span.context.trace_state["ot"] == "th:8"

@@ -12,7 +12,6 @@ from opentelemetry.sdk import environment_variables
 from heliograph.otel.settings.configuration import Options, resolve_settings
 from heliograph.otel.settings.unsupported_variables import (
     find_unsupported_variables,
-    warn_unsupported_variable,
 )
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import exporting, run_script
@@ -31,7 +30,6 @@ def test_unsupported_variables_of_the_installed_sdk_are_documented():
 
 @pytest.mark.medium
 def test_unsupported_variable_is_reported_once(collector, monkeypatch, caplog):
-    warn_unsupported_variable.cache_clear()
     monkeypatch.setenv("OTEL_METRIC_EXPORT_TIMEOUT", "5000")
     for _ in range(2):
         with exporting(collector, bakery_catalog()):
