@@ -3,11 +3,13 @@
 
     heliograph collect -- python remote_boiler.py
 
-The device is simulated. This example needs the `gateway` extra.
+By default, it only exports the trace. To see everything, add the arguments `traces metrics logs`.
+The device is simulated. This example needs the `cli`, `cluster`, `modbus` and `otel` extras.
 """
 
 import asyncio
 import logging
+import sys
 from pathlib import Path
 
 from heliograph import catalog, modboss, otel
@@ -49,7 +51,7 @@ logging.basicConfig(level=logging.INFO, format="%(levelname)s %(message)s")
 events = catalog.load("modboss", "partisan")
 events.attach("durations", ["modboss.read.stop", "partisan.rpc.call.stop"], print_duration)
 catalog.attach_from_config(Path(__file__).with_name("handlers.yaml"))
-otel.configure(service_name="boiler-room")
+otel.configure(service_name="boiler-room", signals=sys.argv[1:] or ["traces"])
 
 with VirtualServer(VirtualDevice(Boiler, {"flow_temp": 55.5})) as server:
     asyncio.run(main(server.transport))

@@ -1,20 +1,41 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The README's performance table is consistent."""
+"""The README's trace is the example's, and its performance table is consistent."""
 
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 import pytest
 
+from tests.docs.page_runner import CODE_BLOCK, PageRunner
 from tests.support.processes import REPOSITORY
 
+README = (REPOSITORY / "README.md").read_text(encoding="utf-8")
 NANOSECONDS_PER_UNIT = {"ns": 1, "µs": 1e3, "ms": 1e6, "s": 1e9}
 
 
+@pytest.mark.medium
+def test_example_exports_only_the_trace_that_is_shown(tmp_path: Path) -> None:
+    section = README.partition("## One trace")[2].partition("\n## ")[0]
+    (_, command), (_, shown) = CODE_BLOCK.findall(section)
+    (tmp_path / "examples").symlink_to(REPOSITORY / "examples")
+
+    with PageRunner(tmp_path) as runner:
+        output = runner.run_command(command)
+
+    assert len(span_tree(shown)) == 6
+    assert span_tree(output) == span_tree(shown)
+    assert "Received 6 spans, 0 metric points, 0 log records" in output
+
+
+def span_tree(output: str) -> list[str]:
+    """Return the spans' names, with the indentation that shows their parents."""
+    return re.findall(r"(?m)^  [ │├└─]*[\w.]+", output)
+
+
 def test_each_ratio_is_the_quotient_of_the_times_in_its_row() -> None:
-    readme = (REPOSITORY / "README.md").read_text(encoding="utf-8")
-    section = readme.partition("## Performance\n")[2].partition("\n## ")[0]
+    section = README.partition("## Performance\n")[2].partition("\n## ")[0]
     _header, _separator, *rows = re.findall(r"(?m)^\|(.+)\|$", section)
 
     assert rows

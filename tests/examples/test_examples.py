@@ -296,7 +296,9 @@ class TestToolkit:
         with FakeCollector() as collector, Rotel(collector.http, "http", tmp_path) as rotel:
             endpoint = rotel.endpoint("http/protobuf")
             printed = run_python(
-                "remote_boiler.py", cwd=self.DIRECTORY, OTEL_EXPORTER_OTLP_ENDPOINT=endpoint
+                *("remote_boiler.py", "traces", "metrics", "logs"),
+                cwd=self.DIRECTORY,
+                OTEL_EXPORTER_OTLP_ENDPOINT=endpoint,
             )
             collector.wait_until(lambda: len(collector.spans) >= len(self.SPANS))
             collector.wait_until(
@@ -310,12 +312,6 @@ class TestToolkit:
             assert attached_in_code in printed
         for attached_from_file in ("INFO modboss.write.stop", "INFO partisan.membership.peer.up"):
             assert attached_from_file in printed
-
-    @pytest.mark.slow
-    def test_example_runs_under_collect(self) -> None:
-        command = ("-m", "heliograph", "collect", "--", sys.executable, "remote_boiler.py")
-
-        assert "Received 6 spans" in run_python(*command, cwd=self.DIRECTORY)
 
 
 class TestStrictTests:
