@@ -163,11 +163,18 @@ def test_handle_without_a_module_names_the_fix_even_if_its_catalog_is_loaded():
         heliograph.Event("vineyard.picked")(weight=2.5)
 
 
-def test_event_of_a_span_is_not_callable():
+@pytest.mark.parametrize("stage", ["start", "stop"])
+def test_calling_the_event_of_a_span_points_to_the_callback_recipe(stage):
     module = import_source(python.render(load_text(ORCHARD)))
 
+    for handle in (module.SPRAY, heliograph.Span("vineyard.prune")):
+        with pytest.raises(TypeError, match="spans-across-callbacks"):
+            getattr(handle, stage)()
+
+
+def test_plain_event_named_stop_is_not_mistaken_for_the_event_of_a_span():
     with pytest.raises(TypeError, match=r"execute\("):
-        module.SPRAY.stop(duration=7)
+        heliograph.Event("vineyard.pump.stop")(duration=7)
 
 
 @pytest.mark.thorough

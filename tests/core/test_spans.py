@@ -628,6 +628,14 @@ def test_malformed_prefix_is_rejected(telemetry: Telemetry) -> None:
         telemetry.span("A")
 
 
+@pytest.mark.parametrize("name", ["start", "stop", "end"])
+def test_missing_method_points_to_the_callback_recipe(telemetry: Telemetry, name: str) -> None:
+    for span in (telemetry.span("a.b"), telemetry.spanning("a.b")(), telemetry.span("a.b").at(0)):
+        assert not hasattr(span, name)
+        with pytest.raises(AttributeError, match="spans-across-callbacks"):
+            getattr(span, name)
+
+
 def test_none_is_empty_metadata(telemetry: Telemetry, seen: Seen) -> None:
     missing: Any = None
     with telemetry.span("a.b", missing), telemetry.spanning("a.b")(missing):

@@ -151,10 +151,13 @@ def backend(
 
 
 def test_span_has_every_public_member_of_heliographs_span(backend: Backend) -> None:
-    members = {name for name in dir(heliograph.ActiveSpan) if not name.startswith("_")}
+    def public_members(span: object) -> set[str]:
+        return {name for name in dir(span) if not name.startswith("_") and hasattr(span, name)}
+
+    members = public_members(heliograph.Telemetry().span("courier.ship"))
 
     with backend.ship() as span:
-        assert {name for name in dir(span) if not name.startswith("_")} == members
+        assert public_members(span) == members
         assert repr(span) == "<span 'courier.ship'>"
     assert repr(backend.ship) == "Span('courier.ship')"
 
