@@ -152,7 +152,8 @@ class RegisterCodec(Codec[_T]):
 
     def fitted(self, count: int) -> Codec[_T]:
         if self.registers is not None and count != self.registers:
-            raise ValueError(f"{self.name} takes {self.registers} registers, not {count}")
+            noun = "register" if self.registers == 1 else "registers"
+            raise ValueError(f"{self.name} takes {self.registers} {noun}, not {count}")
         return self
 
     def compiled(self, count: int) -> Compiled:

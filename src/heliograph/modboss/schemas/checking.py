@@ -332,7 +332,11 @@ class _DefinitionCheck:
         try:
             self.resolved = resolved.fitted(self.count)
         except ValueError as error:
-            self.fault("wrong_address_count", str(error), count=self.count)
+            text = str(error)
+            if isinstance(codec, Number) and codec.registers and self.count % codec.registers == 0:
+                length = self.count // codec.registers
+                text += f'; for a list, use `codec: "{codec.name}[{length}]"`'  # YAML needs quotes
+            self.fault("wrong_address_count", text, count=self.count)
 
     def missing(self, because: str) -> list[Fault]:
         """Return an error if the mapping is "readable" or "writable" but its codec is not."""
