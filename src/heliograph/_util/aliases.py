@@ -76,16 +76,17 @@ def alias(current_name: str) -> Any:
     return Alias(current_name)
 
 
-def resolve_aliases(target: _Target) -> _Target:
+def resolve_aliases(target: _Target, *, hint: str = "") -> _Target:
     """Make a synchronous function or a dataclass accept its aliases as keyword arguments.
 
-    A call raises `TypeError` if it passes different values for a parameter and its alias.
+    A call raises `TypeError` if it passes different values for a parameter and its alias. For a
+    function, `hint` replaces the list of parameters in the error for an unknown keyword.
     """
     if isinstance(target, type):
         _add_aliases_to_initializer(target)
         return target
     signature = inspect.signature(target)
-    return cast("_Target", _translate_arguments(target, signature))
+    return cast("_Target", _translate_arguments(target, signature, hint))
 
 
 def _add_aliases_to_initializer(cls: Any) -> None:
@@ -101,7 +102,7 @@ def _add_aliases_to_initializer(cls: Any) -> None:
 
 
 def _translate_arguments(
-    function: Callable[..., Any], signature: inspect.Signature
+    function: Callable[..., Any], signature: inspect.Signature, hint: str = ""
 ) -> Callable[..., Any]:
     parameters = signature.parameters.values()
     current_names = {
@@ -134,19 +135,19 @@ def _translate_arguments(
                 )
         for name in required_names:
             if name not in positional and name not in kwargs:
-                _reject_unknown_keywords(description, signature, kwargs)
+                _reject_unknown_keywords(description, signature, kwargs, hint)
                 raise TypeError(f"{description} missing required argument: {name!r}")
         try:
             return function(*args, **kwargs)
         except TypeError:
-            _reject_unknown_keywords(description, signature, kwargs)
+            _reject_unknown_keywords(description, signature, kwargs, hint)
             raise
 
     return call_with_current_names
 
 
 def _reject_unknown_keywords(
-    description: str, signature: inspect.Signature, keywords: Mapping[str, object]
+    description: str, signature: inspect.Signature, keywords: Mapping[str, object], hint: str
 ) -> None:
     """Raise a `TypeError` with a hint for an unknown keyword. Only failed calls pay for this."""
     from difflib import get_close_matches  # slow to import
@@ -161,7 +162,8 @@ def _reject_unknown_keywords(
     for name in keywords:
         if name not in known:
             nearest = get_close_matches(name, known, n=1)
-            fix = f"did you mean {nearest[0]!r}?" if nearest else f"it takes {', '.join(known)}"
+            overview = hint or f"it takes {', '.join(known)}"
+            fix = f"did you mean {nearest[0]!r}? {hint}".rstrip() if nearest else overview
             message = f"{description} got an unexpected keyword argument {name!r}; {fix}"
             raise TypeError(message) from None
 

@@ -32,6 +32,21 @@ def parameter_defaults(function):
     }
 
 
+@pytest.mark.parametrize("function", [configure, instrument])
+@pytest.mark.parametrize("keyword", ["redact", "exclude", "drop_spans"])
+def test_unknown_keyword_points_to_the_recipes_instead_of_listing_parameters(function, keyword):
+    with pytest.raises(TypeError, match="omitting-fields-and-spans") as raised:
+        function(**{keyword: ["email"]})
+
+    assert "disabled_hooks" not in str(raised.value)
+
+
+@pytest.mark.parametrize("function", [configure, instrument])
+def test_misspelled_keyword_suggests_the_parameter(function):
+    with pytest.raises(TypeError, match="did you mean 'metrics'"):
+        function(metric=[])
+
+
 @pytest.mark.parametrize(
     ("function", "recipient"), [(configure, "start_pipeline"), (instrument, "start_with_providers")]
 )
