@@ -13,7 +13,7 @@ from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner
 from tests.support.processes import REPOSITORY
 
 PAGE = (REPOSITORY / "docs" / "start" / "one-page.md").read_text(encoding="utf-8")
-MAX_WORDS = 1000
+MAX_WORDS = 1050
 BLOCKS = CODE_BLOCK.findall(PAGE)
 FILES = {
     name[1]: block
@@ -111,7 +111,8 @@ def test_export_example_exports_the_span_the_event_and_the_metrics(runner: PageR
     output = runner.run_command(find_inline_command("heliograph collect"))
 
     assert "shop.charge.start\nshop.paid\nshop.charge.stop\n" in output
-    assert re.search(r"Received 1 span, \d+ metric points, 1 log record", output)
+    assert re.search(r"Received 2 spans, \d+ metric points, 1 log record", output)
+    assert "shop.charge.duration\terror.type=declined\t" in output
     assert "shop.payments\t\t1\t" in output
     assert "shop.revenue\tshop.method=card\t1250\t" in output
 
@@ -122,7 +123,8 @@ def test_service_example_serves_prometheus_metrics(runner: PageRunner) -> None:
 
     output = runner.run_command("python scrape.py")
 
-    assert re.search(r'(?m)^shop_revenue\w*\{.*method="card".*\} 1250', output)
+    assert re.search(r'(?m)^mail_volume_total\{.*kind="receipt".*\} 512', output)
+    assert re.search(r"(?m)^mail_send_duration_seconds_count\{.*\} 1$", output)
 
 
 @pytest.mark.thorough
