@@ -535,6 +535,11 @@ OFF_ON = {0: "Off", 1: "On"}
         ("Mode: 1=Heat, 2=Cool", "", {1: "Heat", 2: "Cool"}),
         ("Mode\n1: Heat\n2: Cool", "", {1: "Heat", 2: "Cool"}),
         ("Night mode\n0: Off", "1: On", OFF_ON),
+        # Such a list needn't start at 0.
+        ("Mode 1=Heat 2=Cool", "", {1: "Heat", 2: "Cool"}),
+        ("1=Heat; 2=Cool; 3=Fan", "", {1: "Heat", 2: "Cool", 3: "Fan"}),
+        ("1: Start 2: Stop", "", {1: "Start", 2: "Stop"}),
+        ("Mode 1: Heat\n2: Cool", "", {1: "Heat", 2: "Cool"}),
     ],
 )
 def test_number_in_a_name_is_not_a_state(imported, name_column, name, remarks, states):

@@ -40,7 +40,10 @@ _PART_HINT: Final = re.compile(
     re.IGNORECASE,
 )
 # In a title, a list of states follows a bracket, a colon or a line break, or else starts at 0.
-_STATE_LIST_START: Final = re.compile(r"[(\[:;] ?[0-9]|\b0\w* ?[:=\-–].*[0-9] ?[:=\-–]")
+# A name neither contains `1=`, nor starts with `1:`, nor has `1:` before a line with `2:`.
+_STATE_LIST_START: Final = re.compile(
+    r"[(\[:;] ?[0-9]|\b0\w* ?[:=\-–].*[0-9] ?[:=\-–]|\b[0-9]+ ?=|^[0-9]+ ?:|\b1 ?:[^;:]*; ?2 ?:"
+)
 
 
 def apply_notes(table: ParsedTable, *, scales_are_merged: bool) -> None:
