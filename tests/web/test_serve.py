@@ -16,12 +16,14 @@ from typing import Any, NoReturn
 import pytest
 
 from heliograph import web
+from heliograph.catalog import Catalog, load_text
 from heliograph.metrics.aggregate import attached
 from heliograph.metrics.prometheus_text import OPENMETRICS
 from heliograph.metrics.shared.directory import PORT_LOCKS
 from heliograph.web import metrics_server, scrape_listener
 from heliograph.web.metrics_server import MetricsServer
 from tests.metrics.support import ORDER_COUNTER, FakeWorker
+from tests.support.exporting import exporting
 from tests.support.http_client import http_get, http_request
 from tests.support.ports import free_port, is_listening
 from tests.support.processes import run_in_child
@@ -207,6 +209,17 @@ def test_standby_takes_over_after_shutdown(serve: Serve, tmp_path: Path) -> None
 
     wait_until(lambda: is_listening(second.port))
     assert "shop_orders_total" in http_get(url_of(second))
+
+
+def test_workers_share_a_port_even_if_their_catalogs_have_no_metrics(
+    serve: Serve, tmp_path: Path
+) -> None:
+    catalog = Catalog([load_text("catalog: mill\nversion: 1.0.0\nbrief: A mill")])
+    with exporting("none", catalog, multiprocess_dir=tmp_path / "m"):
+        first = serve(free_port())
+        second = serve(first.port)
+
+        assert http_request(url_of(second)).status == 200
 
 
 def test_standby_warns_once_if_another_program_has_taken_the_port(
