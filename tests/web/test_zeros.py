@@ -268,6 +268,25 @@ def test_standalone_module_of_a_library_gets_no_zeros(tmp_path):
     assert parse_samples(completed.stdout, "mill_") == {'mill_jams_total{grain="rye"}': 1}
 
 
+@pytest.mark.thorough
+def test_scrape_succeeds_after_a_module_has_replaced_a_pickled_catalog(tmp_path):
+    for name, tags in ("old", ["grain"]), ("new", []):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "mill.yaml").write_text(mill_text(tags=tags))
+        (tmp_path / name / "mill_events.py").write_text(generate(tmp_path / name, "mill.yaml"))
+    dump = "import mill_events, pickle; print(pickle.dumps(mill_events.JAMMED))"
+    pickled = run_script(dump, cwd=tmp_path / "old").stdout
+    statements = (
+        f"import pickle; jammed = pickle.loads({pickled})\n"
+        "jammed.execute({}, dict(grain='rye', belt=1, bin=0, farm='north'))\n"
+        "sys.path.append('new'); import mill_events"
+    )
+
+    completed = run_script(SCRAPING, "", statements, cwd=tmp_path)
+
+    assert parse_samples(completed.stdout, "mill_") == {'mill_jams_total{grain="rye"}': 1}
+
+
 def generate(directory, *arguments):
     script = "from heliograph.cli import main; main()"
     return run_script(script, "catalog", "python", *arguments, cwd=directory).stdout

@@ -42,8 +42,12 @@ def declared_series(definition: Definition, document: Document) -> Series:
         return []
     if metric.error_type and all(_always_fails(document.find_event(e)) for e in metric.events):
         return []
-    values = {field.key: field.values for field in metric.tags}
-    choices = [_possible_values(definition, tag, values[tag.key]) for tag in definition.tags]
+    # A running metric keeps its tags, even if a module replaces its pickled catalog.
+    values = {(field.key, field.type): field.values for field in metric.tags}
+    choices = [
+        _possible_values(definition, tag, values.get((tag.key, tag.type), ()))
+        for tag in definition.tags
+    ]
     if prod(map(len, choices)) > min(MAX_ZERO_SERIES, definition.cardinality_limit):
         return []
     combinations = [dict(zip(definition.tags, row, strict=True)) for row in product(*choices)]
