@@ -231,6 +231,14 @@ def test_equal_definitions_are_the_same_settings(collector, start_export):
     assert third is not first
 
 
+def test_set_of_values_is_the_same_setting_in_any_order(collector, start_export):
+    # These numbers collide in a small set, which then keeps the order of insertion.
+    first = start_export(collector, metrics=[orders(keep={"gate": set(range(0, 9, 8))})])
+    second = start_export(collector, metrics=[orders(keep={"gate": set(range(8, -1, -8))})])
+
+    assert first is second
+
+
 def test_replacement_names_the_definitions_that_it_omits(collector, start_export, caplog):
     start_export(collector, metrics=[orders(), metrics.sum("depot.sent.kg")])
     start_export(collector, metrics=[orders(tags=["country"])])
@@ -339,12 +347,73 @@ def test_spawned_child_warns_of_a_lambda_and_records_the_rest(tmp_path):
     assert "mill.kept" in warning
 
 
+DISPATCHING = """
+import multiprocessing
+from heliograph import metrics, otel
+
+context = multiprocessing.get_context("spawn")
+
+class Dispatcher:
+    def __init__(self):
+        self.results = context.Queue()
+
+    def backlog(self, measurements):
+        return self.results.qsize()
+
+def job(results):
+    results.put("done")
+
+dispatcher = Dispatcher()
+backlog = metrics.last_value("depot.backlog", measurement=dispatcher.backlog)
+otel.configure("none", metrics=[backlog])
+if __name__ == "__main__":
+    child = context.Process(target=job, args=[dispatcher.results])
+    child.start()
+    child.join()
+    print(dispatcher.results.get_nowait())
+"""
+
+
+@pytest.mark.thorough
+def test_definition_that_refers_to_a_queue_leaves_it_usable_in_a_spawned_child(tmp_path):
+    (tmp_path / "depot.py").write_text(DISPATCHING)
+
+    completed = run_script(tmp_path / "depot.py", cwd=tmp_path)
+
+    assert (completed.stdout, completed.stderr) == ("done\n", "")
+
+
+def write_typed_module(directory, catalog):
+    (directory / "mill.yaml").write_text(catalog)
+    generate = "from heliograph.cli import main; main()"
+    module = run_script(generate, "catalog", "python", "mill.yaml", cwd=directory).stdout
+    (directory / "mill_events.py").write_text(module)
+
+
+COUNTING_AN_OLD_NAME = """
+import heliograph, mill_events
+from heliograph import metrics, otel, web
+
+otel.configure("none", metrics=[metrics.counter("mill.stops", event="mill.jammed")])
+heliograph.execute("mill.stuck", {})
+request = {"REQUEST_METHOD": "GET", "PATH_INFO": "/metrics"}
+print(b"".join(web.wsgi()(request, lambda *_: None)).decode())
+"""
+
+
+@pytest.mark.thorough
+def test_definition_counts_the_old_name_of_a_typed_modules_event(tmp_path):
+    renamed = "  mill.stuck: {deprecated: {renamed_to: mill.jammed}}\nmetrics:"
+    write_typed_module(tmp_path, MILL.replace("metrics:", renamed))
+
+    text = run_script(COUNTING_AN_OLD_NAME, cwd=tmp_path).stdout
+
+    assert parse_samples(text, "mill_") == {"mill_jams_total": 1, "mill_stops_total": 1}
+
+
 @pytest.mark.thorough
 def test_clash_with_an_imported_typed_module_is_a_configuration_error(tmp_path):
-    (tmp_path / "mill.yaml").write_text(MILL)
-    generate = "from heliograph.cli import main; main()"
-    module = run_script(generate, "catalog", "python", "mill.yaml", cwd=tmp_path).stdout
-    (tmp_path / "mill_events.py").write_text(module)
+    write_typed_module(tmp_path, MILL)
     script = (
         "import mill_events\n"
         "from heliograph import metrics, otel\n"

@@ -223,6 +223,8 @@ class DefinitionBuilder:
         conditions = []
         for key, expected in event_filter.items():
             values = tuple(expected) if isinstance(expected, list | tuple | set) else (expected,)
+            if isinstance(expected, set):  # its order differs between processes
+                values = tuple(sorted(values, key=repr))
             if self.text(key, f"key of {argument}") == ERROR_TYPE:
                 self.fail(
                     f"{argument} compares {ERROR_TYPE!r}, which is not a metadata key",

@@ -29,7 +29,7 @@ class CatalogHandlers:
         catalog = self._catalogs.merged
         aggregate = self._parts.aggregate
         metric_events = () if aggregate is None else aggregate.handlers
-        with self._old_names.forwarding(catalog):
+        with self._old_names.forwarding(catalog, recorded=self._parts.defined.events):
             self._attach_parts(lambda part: part.attach(), catalog, metric_events)
 
     def detach(self) -> None:

@@ -89,9 +89,11 @@ def _has_function(definition: Definition) -> bool:
 
 def _pickle(definition: Definition) -> bytes | None:
     try:
-        return pickle.dumps(definition)
+        pickled = pickle.dumps(definition)
     except Exception:  # noqa: BLE001 - a function may be any object; the child reports it
         return None
+    # A copy of a pipe or queue would close the child's descriptors that have the same numbers.
+    return None if b"multiprocessing.connection" in pickled else pickled
 
 
 def _unpickle(pickled: bytes | None) -> Definition | None:
