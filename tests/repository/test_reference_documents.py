@@ -279,8 +279,8 @@ class TestModboss:
 @pytest.mark.parametrize(
     ("catalog", "mark", "originals"),
     [
-        ("partisan", "(from Erlang's Partisan)", {*PARTISAN, *HEARTBEATS}),
-        ("modboss", "(from Elixir's ModBoss)", set(MODBOSS)),
+        ("partisan", "(original Partisan event)", {*PARTISAN, *HEARTBEATS}),
+        ("modboss", "(original ModBoss span)", set(MODBOSS)),
     ],
 )
 def test_briefs_mark_exactly_the_original_events(
