@@ -100,6 +100,13 @@ REQUIRED_DATA = {
         "samples/page-database.tar.gz",
         "samples/standalone-module.tar.gz",
     ],
+    "461ac2e8": [
+        "samples/disk-buffer.tar.gz",
+        "samples/gateway-buffer.tar.gz",
+        "samples/gateway-state.tar.gz",
+        "samples/multiprocess-metrics.tar.gz",
+        "samples/page-database.tar.gz",
+    ],
 }
 
 
