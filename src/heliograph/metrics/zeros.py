@@ -43,7 +43,7 @@ def declared_series(definition: Definition, document: Document) -> Series:
     if metric.error_type and all(_always_fails(document.find_event(e)) for e in metric.events):
         return []
     # A running metric keeps its tags, even if a module replaces its pickled catalog.
-    values = {(field.key, field.type): field.values for field in metric.tags}
+    values: dict[object, Sequence[Any]] = {(tag.key, tag.type): tag.values for tag in metric.tags}
     choices = [
         _possible_values(definition, tag, values.get((tag.key, tag.type), ()))
         for tag in definition.tags
