@@ -59,11 +59,11 @@ class Listener(TCPServer):
         OSError: The address can't be bound.
     """
 
-    allow_reuse_address = os.name == "posix"  # on Windows, it would let two servers share a port
+    allow_reuse_address: bool = os.name == "posix"  # on Windows, two servers could share a port
     request_queue_size = MAX_CONNECTIONS
 
     def __init__(self, family: socket.AddressFamily, address: Any, routes: Routes) -> None:
-        self.address_family = family
+        self.address_family: int = family
         self.routes: Routes = routes
         self._connections: set[socket.socket] = set()
         super().__init__(address, _Handler, bind_and_activate=False)

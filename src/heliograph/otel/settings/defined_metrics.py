@@ -7,7 +7,7 @@ import logging
 import pickle
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from heliograph._util.files.problems import shorten
 from heliograph.catalog.exported import OtelInstrument
@@ -58,7 +58,7 @@ class DefinedMetrics:
     def __eq__(self, other: object) -> bool:
         return isinstance(other, DefinedMetrics) and self._values() == other._values()
 
-    __hash__ = None  # type: ignore[assignment]  # a definition's functions may be unhashable
+    __hash__: ClassVar[None] = None  # type: ignore[assignment]  # functions may be unhashable
 
     def _values(self) -> Mapping[str, list[object]]:
         return {definition.name: _values_of(definition) for definition in self}
