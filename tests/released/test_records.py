@@ -100,7 +100,7 @@ REQUIRED_DATA = {
         "samples/page-database.tar.gz",
         "samples/standalone-module.tar.gz",
     ],
-    "461ac2e8": [
+    "806dc1a6": [
         "samples/disk-buffer.tar.gz",
         "samples/gateway-buffer.tar.gz",
         "samples/gateway-state.tar.gz",
