@@ -154,7 +154,7 @@ def add_points(
     if input_kind in CONVERTED_INPUTS or (multiprocess and input_kind == "extreme"):
         return
     if multiprocess:
-        metric["scope"].pop("attributes", None)
+        metric["scope"] = metric["scope"]["name"]
     [kind] = metric.keys() & POINT_KINDS
     data = metric.pop(kind)
     for point in data.pop("data_points"):

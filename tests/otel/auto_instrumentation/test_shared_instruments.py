@@ -86,7 +86,7 @@ def plain(data: MetricsData | None) -> Iterable[Any]:
             for metric in scope.metrics:
                 kind = type(metric.data).__name__
                 how = {k: v for k, v in vars(metric.data).items() if k != "data_points"}
-                of = (scope.scope.name, scope.scope.version, scope.scope.schema_url)
+                of = (scope.scope.name,)  # shared totals have no version or schema URL
                 points = [
                     {
                         key: list(value) if isinstance(value, tuple) else value

@@ -6,6 +6,7 @@ slots and aggregate them, so workers never contact each other and nothing needs 
 
     locks         one byte per slot; the kernel releases a worker's lock when the worker exits
     service.json  the service that owns the directory
+    stream.json   the resource that exports the totals, and their values when it took over
     0.cells       the values of slot 0, as memory-mapped 8-byte floats
     0.series      the metrics and attributes of those cells, as append-only JSON lines
 
@@ -14,5 +15,5 @@ therefore never exceeds the peak number of workers, and totals never decrease.
 
 `directory` validates the directory and manages the locks, `slot_files` reads and writes a slot's
 two files, `mirror` copies a table's rows to cells, and `worker_totals` aggregates all slots.
-`workers` is the interface that `Aggregate` uses.
+`workers` is the interface that `Aggregate` uses, and `export_stream` selects what to export.
 """

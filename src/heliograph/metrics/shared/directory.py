@@ -24,6 +24,8 @@ from heliograph._util.forks.locks import hold_during_fork
 
 FORMAT_VERSION: Final = 1
 """The version of the file format. Increment it whenever the files' contents change."""
+STREAM_FILE: Final = "stream.json"
+"""The record of `ExportStream`. Workers of 0.10.0 and earlier neither create nor read it."""
 # Offsets in the `locks` file, beyond those of the slots.
 EXPORTER_LOCK: Final = 1 << 20
 """Held by the worker that exports on behalf of all."""
@@ -86,7 +88,7 @@ class SharedDirectory:
         """
         with suppress(OSError):  # the next collection reports an unusable directory
             if time.time() - os.fstat(self._file).st_mtime > _TOUCH_INTERVAL_S:
-                for pattern in ("*.cells", "*.series", "service.json", "locks"):
+                for pattern in ("*.cells", "*.series", "service.json", STREAM_FILE, "locks"):
                     for file in self.path.glob(pattern):
                         os.utime(file)
 
@@ -215,6 +217,13 @@ def _get_file_identity(file: Path) -> tuple[int, int]:
     return status.st_dev, status.st_ino
 
 
+def write_stream_file(directory: Path, contents: str) -> None:
+    """Replace the stream file. It contains tag values, so it is as private as the slots."""
+    file = directory / STREAM_FILE
+    file.touch(0o600)
+    write_bytes(file, contents.encode())
+
+
 def _load_instance_id(file: Path, service: str) -> str:
     """Return the service instance ID from `service.json`, creating the file if necessary."""
     # Earlier versions left an empty file if the disk was full.
@@ -222,6 +231,7 @@ def _load_instance_id(file: Path, service: str) -> str:
     if not written:
         instance = str(uuid.uuid4())
         contents = {"format": FORMAT_VERSION, "service": service, "instance": instance}
+        write_stream_file(file.parent, "{}")  # nothing has been exported yet
         write_bytes(file, json.dumps(contents).encode())
         return instance
     try:

@@ -46,7 +46,7 @@ class AdditionalExport(Reports):
         self.signal: Signal = signal
         self._name = exporter.name
         self._is_failing = False
-        self._metrics = MetricBatches(settings.resource)
+        self._metrics = MetricBatches()
         queueing = settings.queueing[signal]
         self.queue: Queue
         source: ExportSource

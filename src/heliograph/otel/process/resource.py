@@ -128,16 +128,22 @@ class ProcessResource(Resource):
 
 
 class ServiceResource(ProcessResource):
-    """The resource of a multiprocess service, which is the same whichever worker exports."""
+    """The resource of a multiprocess service, without the attributes of a single worker."""
 
-    def __init__(self, process: ProcessResource, workers: Workers) -> None:
+    def __init__(
+        self, process: ProcessResource, workers: Workers, recorded: Mapping[str, Any] | None = None
+    ) -> None:
         super().__init__(process)
         self.process: ProcessResource = process
         self._workers = workers
+        self._recorded = recorded
+        """The attributes of the directory's `ExportStream`, which may be another release's."""
 
     @property
     def attributes(self) -> Mapping[str, Any]:
         """The attributes that all workers share, or this worker's own if sharing is inactive."""
+        if self._recorded is not None:
+            return self._recorded
         instance = self._workers.instance
         process_attributes = self.process.attributes
         if instance is None:
