@@ -24,6 +24,7 @@ DEFAULT_COUNTS = {
     "modbus": 3000,
     "modbus_line": 500,
     "export": 300,
+    "shared_totals": 300,
     "gateway": 500,
     "gateway_line": 300,
     "cluster": 3000,
