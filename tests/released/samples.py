@@ -32,6 +32,8 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 
 PARCELS = 50
 """The number of spans, log records and counter increments that the service records."""
+PARCELS_OF_VERSION_2 = 20
+"""How many of them a service with multiprocess metrics records after its release."""
 PARCEL_NUMBERS = (4711, 4712, 4713)
 """The requests in the live page's database. The first one fails."""
 ENERGY_PRODUCED_WH = 4711
@@ -223,10 +225,18 @@ def write_disk_buffer(sample: Sample) -> None:
 
 
 def write_multiprocess_metrics(sample: Sample) -> None:
-    """Write the `workers` directory of a service that crashed."""
+    """Write the `workers` directory of a service that was released once, and then crashed."""
     sample.write("parcels.yaml", CATALOG)
-    settings = {"endpoint": "none", "workers": "workers"}
-    sample.run(CRASHING_SERVICE, json.dumps(settings), str(PARCELS))
+    with FakeCollector() as collector:
+        for version, parcels in (("1", PARCELS - PARCELS_OF_VERSION_2), ("2", PARCELS_OF_VERSION_2)):
+            sample.run(CRASHING_SERVICE, shared_settings(collector, version), str(parcels))
+
+
+def shared_settings(collector: FakeCollector, version: str) -> str:
+    """Return the settings of `CRASHING_SERVICE`, with a resource that is the same for any SDK."""
+    attributes = {"service.version": version, "telemetry.sdk.version": "sample"}
+    settings = {"endpoint": collector.http, "workers": "workers", "resource_attributes": attributes}
+    return json.dumps(settings)
 
 
 def write_standalone_module(sample: Sample) -> None:

@@ -20,6 +20,11 @@ from heliograph.cli.modbus.register_arguments import load_schema
 from heliograph.modboss import Device
 from tests.released.releases import find_releases_with
 from tests.released.samples import (
+    CRASHING_SERVICE,
+    PARCELS_OF_VERSION_2,
+    Sample,
+    shared_settings,
+    write_multiprocess_metrics,
     ENERGY_PRODUCED_WH,
     LEASED_POWER_LIMIT,
     MIN_READINGS,
@@ -34,7 +39,7 @@ from tests.released.samples import (
 from tests.support.collectors import FakeCollector
 from tests.support.gateway import run_gateway
 from tests.support.mqtt import Broker, Subscriber
-from tests.support.processes import run_python
+from tests.support.processes import clean_environment, run_python
 from tests.support.waiting import wait_until
 
 HOUR_S = 3600
@@ -107,6 +112,28 @@ print(b"".join(web.wsgi()(request, lambda *_: None)).decode())
 
     totals = [float(line.split()[-1]) for line in lines if line.startswith("parcels_count")]
     assert totals == [PARCELS + 1]
+
+
+def export_one_more_parcel(directory: Path) -> list[int]:
+    """Run version 2 on a sample of multiprocess metrics, and return the totals that it exports."""
+    with FakeCollector() as collector:
+        run_python("-c", CRASHING_SERVICE, shared_settings(collector, "2"), "1", cwd=directory)
+    return [point.value for point in collector.metric("parcels.count").points]
+
+
+@pytest.mark.slow
+@with_samples("multiprocess-metrics")
+def test_multiprocess_totals_are_not_exported_again(sample: Path) -> None:
+    has_stream = (sample / "workers/stream.json").exists()  # from 0.11.0 on
+
+    assert export_one_more_parcel(sample) == [PARCELS_OF_VERSION_2 + 1 if has_stream else 1]
+
+
+@pytest.mark.slow
+def test_next_sample_of_multiprocess_metrics_has_a_stream_to_continue(tmp_path: Path) -> None:
+    write_multiprocess_metrics(Sample(tmp_path, clean_environment()))
+
+    assert export_one_more_parcel(tmp_path) == [PARCELS_OF_VERSION_2 + 1]
 
 
 @pytest.mark.slow
