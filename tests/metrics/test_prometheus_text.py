@@ -525,3 +525,16 @@ def test_counter_series_with_the_same_labels_are_summed() -> None:
     orders = metrics.counter("shop.orders", event=EVENT, tags=["till"])
     text = text_of(orders, events=[({}, {"till": 1}), ({}, {"till": "1"})])
     assert samples(text) == {("shop_orders_total", ("till", "1")): 2}
+
+
+@pytest.mark.parametrize(
+    ("unit", "lines"), [("By", ["# UNIT line_flow_bytes bytes"]), ("By/s", []), ("kW.h", [])]
+)
+def test_unit_line_is_omitted_if_the_collector_would_repeat_the_unit(
+    unit: str, lines: list[str]
+) -> None:
+    gauge = metrics.last_value("line.flow", event=EVENT, measurement="m", unit=unit)
+
+    text = text_of(gauge, events=[({"m": 1}, {})], openmetrics=True)
+
+    assert [line for line in text.splitlines() if line.startswith("# UNIT")] == lines
