@@ -27,13 +27,14 @@ RELEASE_STAGES += ["forky", "forky-processes", "wheel-cache", "without-gil", "wi
 def run_ci(root, scripts, *arguments, schema="schema.json"):
     """Run a copy of `.ci/run`.
 
-    Its installers and stages do nothing, unless `scripts` has a shell command for them.
+    Its installers and stages do nothing, unless `scripts` has a shell command for them, or None
+    to omit one.
     """
     directory = root / ".ci"
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
     commands = ["apt-get", "dpkg-query", "make"]
-    commands += ["engines", "prometheus", "promtool", "recipes"]
+    commands += ["engines", "otelcol", "prometheus", "promtool", "recipes"]
     commands += ["counts", "test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
     defaults = dict.fromkeys(commands, "") | {
         "sudo": 'exec "$@"',
@@ -41,8 +42,9 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
         "vmalert": "echo -rule.evalDelay",
     }
     for name, script in (defaults | scripts).items():
-        (directory / name).write_text(f"#!/bin/sh\n{script}\n")
-        (directory / name).chmod(0o755)
+        if script is not None:
+            (directory / name).write_text(f"#!/bin/sh\n{script}\n")
+            (directory / name).chmod(0o755)
     env = {
         "PATH": f"{directory}:/usr/bin:/bin",
         "PROMETHEUS_3_DIRECTORY": str(directory),
@@ -76,7 +78,11 @@ def test_summary_has_the_duration_of_each_stage(tmp_path, arguments, stages):
         ({"windows-tests": "exit 1"}, 1, ["none"]),
         ({"counts": "exit 1"}, 1, ["none"]),
         ({"test-on": "exit 1", "without-gil": "exit 69"}, 1, ["without-gil"]),
-        ({"apt-get": "exit 100"}, 100, ["weaver-schema", *DEFAULT_STAGES, *RELEASE_STAGES]),
+        (
+            {"apt-get": "exit 100"},
+            100,
+            ["weaver-schema", "collector", *DEFAULT_STAGES, *RELEASE_STAGES],
+        ),
     ],
     ids=str,
 )
@@ -141,6 +147,15 @@ def test_missing_weaver_schema_is_listed_as_skipped(tmp_path):
     result = run_ci(tmp_path, {}, schema="")
 
     assert (result.returncode, skipped_stages(result)) == (0, ["weaver-schema"])
+
+
+def test_collector_tests_are_listed_as_skipped_without_a_collector(tmp_path):
+    is_missing = not any(Path("/usr/bin").glob("otelcol*"))
+
+    result = run_ci(tmp_path, {"otelcol": None, "make": 'echo "$PYTEST_ADDOPTS"'})
+
+    assert skipped_stages(result) == (["collector"] if is_missing else ["none"])
+    assert ("--deselect tests/examples/test_collector.py" in result.stdout) == is_missing
 
 
 def test_unknown_argument_is_a_usage_error(tmp_path):

@@ -1,0 +1,10 @@
+# Start Prometheus with --enable-feature=native-histograms.
+scrape_configs:
+  - job_name: collector
+    honor_labels: true  # keeps each service's job and instance
+    scrape_interval: 15s
+    static_configs: [{targets: ["127.0.0.1:8889"]}]
+rule_files: [alerts/*.yaml, built-in/*.yaml, notifications/rules.yaml]
+alerting:
+  alertmanagers:
+    - static_configs: [{targets: ["127.0.0.1:9093"]}]
