@@ -298,6 +298,25 @@ def test_subject_has_the_worst_state_of_its_checks(store):
     ]
 
 
+def test_latency_problem_combines_all_outcomes(store):
+    def durations(pump, per_minute, is_slow, **labels):
+        counts = {"200": 0 if is_slow else per_minute, "5000": per_minute, "+Inf": per_minute}
+        buckets = [runs(pump, count, "_bucket", le=le, **labels) for le, count in counts.items()]
+        return [runs(pump, per_minute, **labels), *buckets]
+
+    for pump, timeouts_per_minute in ("1", 1), ("2", 20):
+        store.write(durations(pump, 600, is_slow=False))
+        store.write(durations(pump, timeouts_per_minute, is_slow=True, error_type="TimeoutError"))
+    document = farm(run={"above": 1000, "quantile": 0.99, "summary": "Slow"})
+
+    problem, rest = show(store, tables(document)[0])
+
+    assert (problem.state, problem.cells["Problem"]) == ("Warning", "Slow")
+    assert problem.cells["Where"].split() == ["line=a", "pump=2"]
+    assert str(rest) == REST_IS_OK
+    assert pumps(store, document) == [("Warning", "2"), ("OK", "1")]
+
+
 def test_problem_count_includes_a_failed_query(store):
     store.write([heat("1", hot_from=10), heat("2", hot_from=10), heat("3", job="west")])
     panels = overview_panels(farm(heat=HOT))
