@@ -360,6 +360,26 @@ def test_chart_of_problems_ends_with_its_data_instead_of_dropping_to_zero(store)
     assert NOW not in values
 
 
+def test_inbox_chart_shows_the_deepest_inbox_or_zero_while_a_node_reports(store):
+    node = {"job": "east", "partisan_node_name": "hub"}
+    members = {"__name__": "partisan_membership_member_count", **node}
+    depth = {"__name__": "partisan_inbox_depth", **node}
+    store.write(
+        [
+            (members, dict.fromkeys(range(20), 1)),
+            (depth | {"partisan_inbox_name": "jobs"}, {m: 10 * m for m in range(10, 20)}),
+            (depth | {"partisan_inbox_name": "news"}, dict.fromkeys(range(10, 20), 7)),
+        ]
+    )
+    panels = overview_panels(load("partisan").documents[0])
+    [target] = panels["Unread messages in an inbox"]["targets"]
+
+    [(_, values)] = store.query_range(expand_variables(target["expr"]), 0.5, NOW)
+
+    assert [values[minute] for minute in (5.5, 10.5, 19.5)] == [0, 100, 190]
+    assert NOW not in values
+
+
 JOBS = """
 catalog: mill
 version: 1.0.0

@@ -37,6 +37,11 @@ _CHART_WIDTH: Final = 7
 _CHART_COUNT: Final = 3
 _MAX_EXTRA_GAUGES: Final = 2
 
+# A backlog has no alert, because no depth is wrong for every application, so it needs a chart. It
+# takes the place of the active view, which is empty in a full mesh.
+_INBOX_DEPTH: Final = "partisan.inbox.depth"
+_ACTIVE_VIEW: Final = "partisan.membership.neighbor.count"
+
 # These IDs are beyond those of the metrics' panels.
 _PROBLEMS_ID: Final = 20_001
 _SUBJECTS_ID: Final = 20_002
@@ -164,6 +169,8 @@ def _build_charts(queries: Queries) -> list[Json]:
     vacancies = _CHART_COUNT - len(charts)
     gauges = [metric for metric in others[vacancies:] if is_level(metric) and metric.alerts]
     gauges.sort(key=checks.highest_score, reverse=True)
+    if inbox_depth := queries.document.metrics.get(_INBOX_DEPTH):
+        gauges = [inbox_depth if gauge.name == _ACTIVE_VIEW else gauge for gauge in gauges]
     metrics = [*others[:vacancies], *gauges[:_MAX_EXTRA_GAUGES]]
     totals = [_build_total(metric, queries) for metric in metrics]
     if gauges:  # the charts are lower, and the first legend has the colors of all operations
@@ -213,7 +220,8 @@ def _build_total(metric: MetricSpec, queries: Queries) -> Json:
     # These have no series until their first event, which is a zero while a process reports.
     if otel_instrument(metric) == "counter":
         chart["targets"][0]["expr"] += f" or 0 * {queries.reporting(queries.metrics, ())}"
-    elif details.aggregation(metric) == "sum":
+    elif details.aggregation(metric) == "sum" or metric.name == _INBOX_DEPTH:
+        chart["fieldConfig"]["defaults"]["custom"]["axisSoftMax"] = 1  # instead of 100 for zeros
         # With a longer lookback than the gauge's, the start of a silence would be a zero too.
         chart["targets"][0]["expr"] += f" or 0 * group({queries.any_series(queries.metrics, ())})"
     return chart
