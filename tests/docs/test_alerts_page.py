@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 import yaml
@@ -37,6 +38,16 @@ def test_prometheus_loads_all_rule_files(runner, foreign_tool):
     promtool = foreign_tool("promtool", "prometheus")
 
     assert "3 rule files found" in runner.run_command(f"{promtool} check config prometheus.yaml")
+
+
+def test_prometheus_accepts_the_scrape_configuration(runner, foreign_tool):
+    promtool = foreign_tool("promtool", "prometheus")
+    page = (REPOSITORY / "docs/start/alerts.md").read_text("utf-8")
+    [scrape_configs] = re.findall(r"`(scrape_configs: .+?)`", page)
+    config = (runner.directory / "prometheus.yaml").read_text("utf-8")
+    runner.write("scraping.yaml", config + scrape_configs)
+
+    assert "3 rule files found" in runner.run_command(f"{promtool} check config scraping.yaml")
 
 
 @pytest.mark.parametrize(

@@ -27,7 +27,7 @@ def report_backlog(worker, node):
 
 
 def test_no_gauge_keeps_the_value_of_an_exited_worker(gauges):
-    assert INBOX_GAUGES < {gauge.name for gauge in gauges}
+    assert {gauge.name for gauge in gauges} > INBOX_GAUGES
     assert [gauge.name for gauge in gauges if gauge.workers == "last"] == []
 
 

@@ -24,6 +24,7 @@ from heliograph.partisan import (
     Node,
     NodeClosedError,
     ProtocolConfig,
+    UnknownNodeError,
 )
 from heliograph.partisan.discovery import ListSource
 from tests.support.cluster import FAST_TIMERS, Cluster, make_node, wait_until_connected
@@ -112,6 +113,22 @@ async def test_exited_worker_is_removed_long_before_the_unreachable_alert(tmp_pa
         await anyio.sleep(25)
 
         assert [member.name for member in seed.members()] == [seed.name, first.name]
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_worker_can_call_a_discovered_node_after_wait_joined(tmp_path):
+    async with Cluster(protocol=ProtocolConfig()) as nodes:
+        seed = await nodes.start("seed")
+        seed.serve("stock", "count", lambda: 12)
+        options = {"workers": tmp_path, "discovery": [ListSource(seed.listen_addrs)]}
+        async with make_node("web", **options) as worker:
+            with pytest.raises(UnknownNodeError):
+                await worker.call(seed.name, "stock", "count")
+
+            await worker.wait_joined()
+
+            assert await worker.call(seed.name, "stock", "count") == 12
 
 
 @pytest.mark.medium
