@@ -4,7 +4,9 @@
 from __future__ import annotations
 
 import errno
+import os
 import shutil
+import time
 from dataclasses import replace
 from math import inf
 from types import SimpleNamespace
@@ -288,3 +290,41 @@ def test_record_is_only_readable_by_its_owner(directory):
     Release(directory, "2")
 
     assert (directory / "stream.json").stat().st_mode & 0o777 == 0o600
+
+
+def test_missing_record_is_replaced_alongside_a_worker_that_does_not_export(directory):
+    scraped = FakeWorker(directory)
+    scraped.emit(1, 1)
+    (directory / "stream.json").unlink()
+
+    job = Release(directory, "1")
+    job.emit(1)
+
+    assert job.export(leads=False).orders == 1
+
+
+@pytest.mark.parametrize(("version", "expected"), [("1", ("1", 3)), ("2", ("2", 0))])
+def test_stream_that_backends_may_have_forgotten_is_not_resent_by_a_release(
+    directory, monkeypatch, version, expected
+):
+    Release(directory, "1").serve_and_stop(1, 1)
+    os.utime(directory / "stream.json", (0, time.time() - 7200))
+    # A server that starts as root can't open its workers' directory when it configures the export.
+    monkeypatch.setattr(ExportStream, "start_if_idle", lambda _: None)
+
+    exported = Release(directory, version).serve_and_stop(1)
+
+    assert (exported.version, exported.orders) == expected
+
+
+def test_old_stream_that_is_still_exported_gets_its_last_export(directory):
+    old = Release(directory, "1")
+    old.emit(1)
+    old.export()
+    os.utime(directory / "stream.json", (0, time.time() - 7200))
+    old.export()
+
+    new = Release(directory, "2")
+    new.emit(1)
+
+    assert new.export().orders == 2

@@ -132,7 +132,8 @@ def test_files_are_touched_so_that_tmp_cleaners_keep_them(tmp_path: Path) -> Non
 
     worker.aggregate.share_again()
 
-    assert all(file.stat().st_mtime > last_week + 86400 for file in tmp_path.iterdir())
+    untouched = [file for file in tmp_path.iterdir() if file.stat().st_mtime < last_week + 86400]
+    assert untouched == [tmp_path / "stream.json"]  # its timestamp is that of the last export
 
 
 def test_unusable_directory_is_not_logged_while_recording(

@@ -42,7 +42,7 @@ class Baseline(NamedTuple):
         return self.totals.get(_version_key(version), {})
 
     def trim(self, points: Iterable[Point]) -> None:
-        """Remove what can't be subtracted: earlier start times, exemplars and extremes."""
+        """Remove what can't be subtracted: the start time, exemplars, minimum and maximum."""
         start = self.time
         for point in points:
             if (point.start_time or 0) < start:
@@ -73,7 +73,7 @@ def _numbers(point: Point) -> list[Any]:
 
 
 def subtract(point: Point, numbers: Sequence[Any]) -> None:
-    """Subtract earlier numbers. A power loss can set the totals back, so counts stop at zero."""
+    """Subtract earlier numbers. A power loss can roll back the totals, so counts stop at zero."""
     if isinstance(point, NumberPoint):
         point.value = max(point.value - numbers[0], 0)
         return

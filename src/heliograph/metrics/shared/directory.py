@@ -88,7 +88,7 @@ class SharedDirectory:
         """
         with suppress(OSError):  # the next collection reports an unusable directory
             if time.time() - os.fstat(self._file).st_mtime > _TOUCH_INTERVAL_S:
-                for pattern in ("*.cells", "*.series", "service.json", STREAM_FILE, "locks"):
+                for pattern in ("*.cells", "*.series", "service.json", "locks"):
                     for file in self.path.glob(pattern):
                         os.utime(file)
 

@@ -9,7 +9,8 @@ outlive their resource, so the directory records a stream: a resource, and the b
     become the baseline of the next stream. That is recorded before anything is sent, so a worker
     that is killed in between loses one export, but no event is counted twice.
 *   Without a record, as after 0.10.0, any of the totals may have been exported. Nothing more is
-    exported until the leader has started a stream.
+    exported until the leader has started a stream. The same goes for another resource's stream that
+    hasn't been exported lately, because a backend that has forgotten it would count it again.
 
 The stream is only changed or exported under the export lock (`Workers.take_turn`).
 """
@@ -17,9 +18,11 @@ The stream is only changed or exported under the export lock (`Workers.take_turn
 from __future__ import annotations
 
 import json
+import os
 import time
 import uuid
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from heliograph._core import spans
@@ -32,8 +35,10 @@ if TYPE_CHECKING:
     from heliograph.metrics.shared.workers import Workers
 
 _INSTANCE_ID: Final = "service.instance.id"
-_TIMEOUT_S: Final = 2.0
+_START_TIMEOUT_S: Final = 2.0
 """How long a starting worker waits while another one starts the stream."""
+_MAX_STREAM_IDLE_S: Final = 600
+"""How long after its last export a stream may still be continued by another resource."""
 
 
 class _Record(NamedTuple):
@@ -57,8 +62,8 @@ class ExportStream:
         self._workers = workers
         self._own_resource = own_resource
         self._file = workers.directory / STREAM_FILE
-        self._contents = b""
-        self._record: _Record | None = None
+        self._contents: bytes | None = None
+        self._record = _Record()
         self._has_warned = False
         self.resource: Mapping[str, Any] | None = None
         """The resource attributes of the points that `collect` last returned."""
@@ -66,11 +71,11 @@ class ExportStream:
     def start_if_idle(self) -> None:
         """Take over the stream now if the service was stopped. Call it before recording anything.
 
-        The leader would otherwise send this release's first events with the previous stream, which
-        the backend may have forgotten by now.
+        Otherwise, this release's first events would belong to the previous stream, or to none.
         """
         workers = self._workers
-        if self._can_start() and (end_turn := workers.take_turn(time.monotonic() + _TIMEOUT_S)):
+        deadline = time.monotonic() + _START_TIMEOUT_S
+        if self._can_start() and (end_turn := workers.take_turn(deadline)):
             try:
                 if self._can_start() and workers.exports():
                     workers.collect(spans.wall_clock(), self.collect)
@@ -79,22 +84,26 @@ class ExportStream:
                 end_turn()
 
     def _can_start(self) -> bool:
+        if self._workers.instance is None:  # there is no directory yet, or it is unusable
+            return False
         try:
-            is_foreign = self._workers.instance is not None and not self._is_own(self._read())
+            record = self._read()
         except OSError:  # the first export reports it
             return False
-        return is_foreign and not self._workers.is_in_use()
+        return record is None or not (self._is_own(record) or self._workers.is_in_use())
 
     def collect(self, totals: Totals, now: int) -> tuple[MetricPoints, ...]:
         """Return the metrics to export. Raise `OSError` if the files can't be read."""
         record = self._read()
         if record is None and self._workers.is_leader():
-            totals.collect(now)
+            totals.collect(now)  # reads the cells
             record = self._start_next(totals, now)
         elif record is not None and record.resource is None:
             record = self._write(_Record(dict(self._own_resource())))
         if record is None:
             return ()
+        with suppress(OSError):
+            os.utime(self._file)  # records the time of the last export
         metrics = totals.collect(now, record.baseline)
         if not self._is_own(record) and self._workers.is_leader():
             self._start_next(totals, now)
@@ -103,9 +112,7 @@ class ExportStream:
             self.resource[_INSTANCE_ID] = record.instance
         return metrics
 
-    def _is_own(self, record: _Record | None) -> bool:
-        if record is None:
-            return False
+    def _is_own(self, record: _Record) -> bool:
         return record.resource is None or _encode(record.resource) == _encode(self._own_resource())
 
     def _start_next(self, totals: Totals, now: int) -> _Record | None:
@@ -113,11 +120,11 @@ class ExportStream:
         resource = dict(self._own_resource())
         is_id_configured = resource[_INSTANCE_ID] != self._workers.instance
         instance = None if is_id_configured else str(uuid.uuid4())
-        baseline = Baseline.from_totals(now, totals.list_versions())
+        baseline = Baseline.from_totals(now, totals.snapshot())
         return self._write(_Record(resource, instance, baseline))
 
     def _read(self) -> _Record | None:
-        """Return the record, or None if it is missing or corrupt."""
+        """Return the record, or None if it is missing, corrupt or expired."""
         try:
             contents = self._file.read_bytes()
             if contents != self._contents:  # a large baseline is slow to parse
@@ -126,7 +133,8 @@ class ExportStream:
                 self._contents = contents
         except (FileNotFoundError, ValueError, TypeError):
             return None
-        return self._record
+        is_expired = time.time() - self._file.stat().st_mtime > _MAX_STREAM_IDLE_S
+        return None if is_expired and not self._is_own(self._record) else self._record
 
     def _write(self, record: _Record) -> _Record | None:
         """Store a record. Return it as other workers will read it, or None if that fails."""
