@@ -9,7 +9,6 @@ import pytest
 
 from heliograph import metrics
 from heliograph.catalog import load
-from heliograph.metrics.aggregate import attached
 from tests.metrics.support import FakeWorker
 
 INBOX_GAUGES = {"partisan.inbox.depth", "partisan.inbox.idle_time"}
@@ -19,15 +18,6 @@ INBOX_GAUGES = {"partisan.inbox.depth", "partisan.inbox.idle_time"}
 def gauges():
     definitions = metrics.from_catalog(load("partisan"))
     return [definition for definition in definitions if definition.instrument == "last_value"]
-
-
-@pytest.fixture(autouse=True)
-def detach_workers():
-    """Keep later tests from finding the workers' directory."""
-    yield
-    for aggregate in attached():
-        if aggregate.workers is not None:
-            aggregate.detach()
 
 
 def report_backlog(worker, node):
