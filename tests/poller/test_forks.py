@@ -277,7 +277,11 @@ GEVENT_APP = """
 from gevent import monkey
 monkey.patch_all()
 import logging, os, threading, time
+import gevent
 from heliograph.poller import Poller
+
+# gevent only handles SIGCHLD after its first fork, and hangs if the child has exited by then.
+gevent.get_hub().loop.install_sigchld()
 
 lock, started, forked = threading.Lock(), threading.Event(), threading.Event()
 
