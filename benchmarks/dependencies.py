@@ -39,7 +39,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from pymodbus import FramerType, ModbusException
 from pymodbus.client import AsyncModbusTcpClient
 
-from benchmarks.harness import Effort, amounts, compared, conditions, machine, rounded
+from benchmarks.harness import Effort, amounts, compared, conditions, machine
 from benchmarks.others import Others, percent
 from heliograph.modboss import Link, LinkError, transport_from_url
 from heliograph.modboss.virtual import Delay, VirtualDevice, VirtualServer
@@ -272,10 +272,10 @@ def format_comparison(
     """Format both sides' times, their ratio and its interquartile range."""
     row = compared(case, first_ns, second, second_ns, threshold=0)
     cells = amounts(row)
-    text = f"{case}: {first} {cells['heliograph']}, {second} {cells['its result']}"
+    text = f"{case}: {first} {cells['heliograph']}, {second} {cells['baseline result']}"
     text += f"; ratio {cells['ratio']}"
     if row.middle is not None:
-        text += f" (IQR {' to '.join(map(rounded, row.middle))})"
+        text += f" (IQR {cells['IQR']})"
     return text
 
 

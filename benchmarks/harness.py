@@ -42,12 +42,11 @@ __all__ = [
     "conditions",
     "machine",
     "measure",
-    "rounded",
     "table",
 ]
 
 REPOSITORY = Path(__file__).parents[1]
-COLUMNS = ("case", "heliograph", "baseline", "its result", "ratio", "IQR", "claim", "goal")
+COLUMNS = ("case", "heliograph", "baseline", "baseline result", "ratio", "IQR", "claim", "goal")
 
 Side = Callable[[int], object]
 """A function that runs the measured operation the given number of times."""
@@ -269,10 +268,10 @@ def amounts(row: Row) -> dict[str, str]:
         "case": row.case,
         "heliograph": _amount(row.ours, row.unit),
         "baseline": row.baseline or "-",
-        "its result": _amount(row.theirs, row.unit) if row.is_measured else "not measured",
-        "ratio": _amount(row.ratio, ""),
-        "IQR": "-" if row.middle is None else " to ".join(map(rounded, row.middle)),
-        "claim": "-" if row.claim is None else f"{rounded(row.claim)}: {row.claim_outcome}",
+        "baseline result": _amount(row.theirs, row.unit) if row.is_measured else "not measured",
+        "ratio": "-" if row.ratio is None else _ratio(row.ratio),
+        "IQR": "-" if row.middle is None else " to ".join(map(_ratio, row.middle)),
+        "claim": "-" if row.claim is None else f"{_rounded(row.claim)}: {row.claim_outcome}",
         "goal": _goal(row),
     }
 
@@ -286,9 +285,14 @@ def _goal(row: Row) -> str:
     return f"{limit}: {'met' if row.met else 'not met'}"
 
 
-def rounded(value: float) -> str:
+def _rounded(value: float) -> str:
     """Format a number with at most three significant digits, and never with an exponent."""
     return f"{Decimal(f'{value:.3g}'):f}"
+
+
+def _ratio(value: float) -> str:
+    """Format a measured ratio with two significant digits, because further ones are noise."""
+    return f"{Decimal(f'{value:#.2g}'):f}"
 
 
 def _amount(value: float | None, unit: str | None) -> str:
@@ -296,11 +300,11 @@ def _amount(value: float | None, unit: str | None) -> str:
         return "-"
     if unit is None:
         return _time(value)
-    return f"{rounded(value)} {unit}".rstrip()
+    return f"{_rounded(value)} {unit}".rstrip()
 
 
 def _time(nanoseconds: float) -> str:
     for unit, size in (("s", 1e9), ("ms", 1e6), ("µs", 1e3)):
         if nanoseconds >= size:
-            return f"{rounded(nanoseconds / size)} {unit}"
+            return f"{_rounded(nanoseconds / size)} {unit}"
     return f"{nanoseconds:.0f} ns"

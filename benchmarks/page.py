@@ -23,7 +23,7 @@ README = REPOSITORY / "README.md"
 # The results of the benchmarks that aren't part of a run.
 SEPARATE_RESULTS = ("dead_units/results.md", "alert_rules/results.md", "dependencies.md")
 
-_NUMERIC_COLUMNS = {"heliograph", "its result", "ratio", "IQR"}
+_NUMERIC_COLUMNS = {"heliograph", "baseline result", "ratio", "IQR"}
 _README_TABLE = re.compile(r"^## Performance\n(?:(?![#|]).*\n)*((?:\|.*\n)+)", re.MULTILINE)
 _SHORT_TEMPLATE = """\
 # Benchmarks
@@ -104,7 +104,7 @@ def short_page(parts: Results) -> str:
         warnings += f"Other load on the machine added noise to: {', '.join(noisy)}.\n"
     if any(part["share"] != 1 for part in parts.values()):
         warnings += "The rounds were shortened, so this run only tests the benchmarks.\n"
-    columns = ("case", "heliograph", "baseline", "its result", "ratio", "IQR")
+    columns = ("case", "heliograph", "baseline", "baseline result", "ratio", "IQR")
     return _SHORT_TEMPLATE.format(
         table=_table(columns, _headline_cells(parts, HEADLINES)),
         machines=" and ".join(machines),
@@ -125,7 +125,7 @@ def updated_readme(parts: Results, readme: str) -> str:
     if match is None:
         raise ValueError(f"{README} has no table under '## Performance'")
     cells = _headline_cells(parts, [headline for headline in HEADLINES if headline.in_readme])
-    table = _table(("case", "heliograph", "baseline", "its result", "ratio"), cells)
+    table = _table(("case", "heliograph", "baseline", "baseline result", "ratio"), cells)
     return readme[: match.start(1)] + table + readme[match.end(1) :]
 
 

@@ -12,7 +12,7 @@ import pytest
 from benchmarks import __main__ as command
 from benchmarks import page
 from benchmarks.claims import PEERS
-from benchmarks.harness import Row
+from benchmarks.harness import Row, amounts
 from benchmarks.headlines import HEADLINES
 
 LOSS = Row("execute(), 1 handler", 120, "blinker, 1 receiver", 100, 1.2, 0.5, middle=[1.1, 1.234])
@@ -53,10 +53,10 @@ def test_full_page_states_the_conditions():
 @pytest.mark.parametrize(
     ("row", "cells"),
     [
-        (LOSS, "100 ns | 1.2 | 1.1 to 1.23 | 1: missed | 0.5: not met"),
+        (LOSS, "100 ns | 1.2 | 1.1 to 1.2 | 1: missed | 0.5: not met"),
         (replace(LOSS, threshold=1.3), "1.3: met | 1.3: met"),
         (replace(LOSS, threshold=1.15), "1.15: couldn't check | 1.15: not met"),
-        (replace(LOSS, threshold=None), "1.1 to 1.23 | - | -"),
+        (replace(LOSS, threshold=None), "1.1 to 1.2 | - | -"),
         (Row("a", 1, "floor", 1, 0.000019049, 0.005), "0.000019 | - | - | 0.005: met"),
         (Row("a", 9.39995, None, None, None, 1234, "%"), "9.4 % | - | - | - | - | - | 1230 %: met"),
         (Row("a", 1, "NATS", None, None, 0.5), "1: couldn't check | 0.5: couldn't check"),
@@ -64,6 +64,14 @@ def test_full_page_states_the_conditions():
 )
 def test_full_page_shows_each_claim_and_goal(row, cells):
     assert f"| {cells} |\n" in page.full_page({"core": part(row)})
+
+
+@pytest.mark.parametrize(
+    ("ratio", "text"),
+    [(0.0992, "0.099"), (0.896, "0.90"), (0.998, "1.0"), (12.2, "12"), (123, "120")],
+)
+def test_ratio_has_two_significant_digits(ratio, text):
+    assert amounts(replace(LOSS, ratio=ratio))["ratio"] == text
 
 
 def test_readme_and_short_page_show_the_same_figures():

@@ -28,7 +28,7 @@ def test_request_and_startup_overhead_are_measured() -> None:
     assert [row["threshold"] for row in against_sdk if "request" in row["case"]] == [0.45, 0.35]
     for baseline, module in (("logfire", "logfire"), ("sentry-sdk", "sentry_sdk")):
         (row,) = [each for each in rows if each["baseline"] == baseline]
-        result = amounts(Row.from_json(row))["its result"]
+        result = amounts(Row.from_json(row))["baseline result"]
         assert (result == "not measured") == (find_spec(module) is None)
     [startup] = [row for row in rows if "startup" in row["case"]]
     assert (startup["baseline"], startup["threshold"]) == ("OpenTelemetry SDK, manual setup", None)
