@@ -25,8 +25,7 @@ from heliograph.modboss.object_types import ObjectType
 
 if TYPE_CHECKING:
     from heliograph.apps.gateway.block_writes import BlockWrite
-    from heliograph.modboss import AsyncDevice, Schema
-    from heliograph.modboss.links.unit import Unit
+    from heliograph.modboss import AsyncDevice, Schema, Unit
 
 _SINGLE_VALUE_FUNCTIONS: Final = fc.SINGLE_WRITES | {fc.MASK_WRITE_REGISTER}
 

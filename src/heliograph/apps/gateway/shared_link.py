@@ -41,9 +41,8 @@ from heliograph.modboss.link import Terms
 from heliograph.modboss.links import function_codes as fc
 
 if TYPE_CHECKING:
-    from heliograph.modboss import AsyncDevice
+    from heliograph.modboss import AsyncDevice, Unit
     from heliograph.modboss.links.request_queue import Request
-    from heliograph.modboss.links.unit import Unit
     from heliograph.modboss.object_types import ObjectType
 
 Source: TypeAlias = Literal["memory", "joined", "request"]

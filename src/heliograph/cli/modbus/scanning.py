@@ -21,8 +21,7 @@ from heliograph.cli.modbus.target import (
 from heliograph.cli.output import Output, json_option, plural
 
 if TYPE_CHECKING:
-    from heliograph.modboss import ObjectType
-    from heliograph.modboss.links.unit import Unit
+    from heliograph.modboss import ObjectType, Unit
 
 _MAX_RECONNECTS = 2
 """Maximum number of retries per unit after the server has closed the connection."""
