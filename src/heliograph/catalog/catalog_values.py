@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Convert a `Document` back to the values of a catalog file, as the inverse of `load_values`.
+"""Convert a `Document` back to the values of a catalog file, as the inverse of loading it.
 
 The result is self-contained, because imported fields are declared in place. Keys that have their
 default value are omitted.

@@ -12,13 +12,13 @@ from unittest.mock import patch
 
 import heliograph
 from heliograph import catalog
-from heliograph.catalog.loading.loader import load_values
 from heliograph.metrics import Aggregate, from_catalog
 from heliograph.metrics.prometheus_text import exposition
 from heliograph.metrics.series import scheduled_runs
 from heliograph.otel.backends.bridge_monitor import BridgeMonitor
 from heliograph.otel.bridge_parts import BridgeParts
 from tests.alerting.schedules.timelines import ERROR, JOBS, OPEN, RAISES
+from tests.support.catalog_values import load_values
 from tests.support.metric_stores import STALE
 
 _SAMPLE_LINE = re.compile(r"^(\w+)(?:\{(.*)\})? (\S+)$", re.MULTILINE)

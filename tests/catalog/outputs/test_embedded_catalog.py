@@ -19,10 +19,10 @@ from heliograph.catalog.loading.loader import (
     load_document,
     load_module_data,
     load_text,
-    load_values,
 )
 from heliograph.catalog.outputs import python, standalone
 from tests.catalog.outputs.random_catalogs import QUICK_SEEDS, generate_catalog
+from tests.support.catalog_values import load_values
 from tests.support.processes import REPOSITORY
 
 if TYPE_CHECKING:

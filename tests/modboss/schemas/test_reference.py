@@ -81,5 +81,5 @@ def test_reference_lists_all_file_keys_and_columns() -> None:
     keys = set(re.findall(r"`(\w+)`", section("YAML and TOML")))
     options = named("Mappings") | named("Derived values") | codecs.CODEC_OPTIONS
 
-    assert keys | named("Schema options") == set(files.KEYS)
+    assert keys | named("Schema options") == {key.name for key in files._FILE.keys}
     assert options == set(csv_files.COLUMNS)

@@ -41,8 +41,6 @@ _FILE: Final = Record(
     ),
     comment_key_pattern=REMARKS,
 )
-KEYS: Final = tuple([key.name for key in _FILE.keys])
-"""The top-level keys of a YAML or TOML device file."""
 
 
 @dataclass(slots=True)
