@@ -89,12 +89,12 @@ def test_every_link_has_its_target(any_catalog: Document) -> None:
         "| [`shop.order.placed`](#event-shop.order.placed) | A customer ordered |",
         "| `count` | int, `{order}` | How many. Attribute: `shop.count` |",
         (
-            "| `amount` | float, `EUR`, optional | What it costs. Examples: `12`. "
+            "| `amount` | float, `EUR`, optional | What it costs. For example, `12`. "
             "Attribute: `shop.amount` |"
         ),
         (
             "| `order_id` | string | Number of the order. "
-            "Examples: `A-17`. Attribute: `shop.order_id`. High cardinality |"
+            "For example, `A-17`. Attribute: `shop.order_id`. High cardinality |"
         ),
         "Exported as a log record with severity info. Stability: development.",
         "Exported as a span named `shop.checkout`, of kind internal. Stability: development.",
@@ -148,14 +148,17 @@ def test_page_with_every_feature_contains_the_expected_line(
 @pytest.mark.parametrize(
     "row",
     [
-        "`secret` | string, **sensitive** | A secret. Attribute: none",
+        "`secret` | string, **sensitive** | A secret. Not exported as an attribute",
         "`outcome` | result | How it ended. Attribute: `error.type`",
-        "`failure` | exception | What failed. Attribute: `exception.type`, `exception.message`",
+        "`failure` | exception | What failed. Attributes: `exception.type`, `exception.message`",
         "`secret_failure` | exception, **sensitive** | What failed. Attribute: `exception.type`",
-        "`secret_trace` | stacktrace, **sensitive** | Where it failed. Attribute: none",
+        (
+            "`secret_trace` | stacktrace, **sensitive** | Where it failed. "
+            "Not exported as an attribute"
+        ),
         "`level` | int | A level. One of `-1`, `0`, `1`. Attribute: `all.level`",
         "`flag` | bool | A flag. One of `true`, `false`. Attribute: `all.flag`",
-        "`kept` | map | A map. Examples: `[1, 2]`. Attribute: `all.kept`. High cardinality",
+        "`kept` | map | A map. For example, `[1, 2]`. Attribute: `all.kept`. High cardinality",
         "`dead` | string | Of no use. Deprecated. Nobody reads it. Attribute: `all.dead`",
         (
             "`old_text` | string | An old text. Deprecated. Use `text`. Shorter. "

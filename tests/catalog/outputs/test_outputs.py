@@ -154,5 +154,5 @@ def test_catalog_without_events_documents_its_fields() -> None:
 
     assert "# Fields of `common`" in page
     assert "`weight` | float, `kg` | Weight of the parcel. Attribute: `common.weight` |" in page
-    assert "`buyer` | string, **sensitive** | Name. Attribute: none |" in page
+    assert "`buyer` | string, **sensitive** | Name. Not exported as an attribute |" in page
     assert [each["key"] for each in registry["attributes"]] == ["common.order", "common.weight"]
