@@ -33,6 +33,8 @@ CLASSES = [
 # Each of these is both a parameter of the class and an attribute of its instances.
 FIELDS = [
     Rename("apps.beam.ExportConfig", "keep", "disk_buffer"),
+    Rename("apps.demo.Check", "kept", "passed"),
+    Rename("apps.demo.Scene", "looking", "receives_telemetry"),
     Rename("apps.doctor.Finding", "mend", "fix"),
     Rename("apps.gateway.Cluster", "patience", "startup_timeout"),
     Rename("apps.gateway.Cluster", "settle", "takeover_delay"),
@@ -85,6 +87,7 @@ PARAMETERS = [
     Rename("otel.configure", "workers", "multiprocess_dir"),
     Rename("otel.instrument", "open_spans", "open_span_limits"),
     Rename("partisan.Node", "as_original", "emulate_erlang"),
+    Rename("partisan.protocol.Identity.stream", "apart", "per_name"),
     Rename("store.Journal", "folder", "directory"),
     Rename("store.Journal.reopen", "folder", "directory"),
 ]

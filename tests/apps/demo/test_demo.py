@@ -136,7 +136,7 @@ def test_interrupted_demo_removes_its_processes_and_files(number: int, tmp_path:
         text=True,
     ) as demo:
         assert demo.stdout is not None
-        next(line for line in demo.stdout if "The gateways have met" in line)
+        next(line for line in demo.stdout if "The gateways have formed" in line)
         before = demo_processes(tmp_path)
         staging_directories = [path.resolve() for path in tmp_path.rglob("*") if path.is_symlink()]
         demo.send_signal(number)

@@ -238,9 +238,9 @@ def test_failed_traces_are_not_evicted_by_successful_ones() -> None:
 def running_demo() -> Demo:
     demo = Demo()
     for name in NAMES:
-        demo.scene.told(name, event("gateway.started"))
+        demo.scene.handle_log_line(name, event("gateway.started"))
     for name, device in zip(NAMES, demo.scene.devices, strict=False):
-        demo.scene.told(name, event("gateway.device.taken", device=device))
+        demo.scene.handle_log_line(name, event("gateway.device.taken", device=device))
     return demo
 
 
@@ -362,10 +362,10 @@ def test_limit_is_remembered_after_the_alarm_clears() -> None:
 
     assert alarm_state() == ([], None, False)
     raised = event("gateway.alarm.raised", device="boiler", mapping="temperature", told_by=NAMES[0])
-    demo.scene.told(NAMES[1], {**raised, "measurements": {"limit": 75.0}})
+    demo.scene.handle_log_line(NAMES[1], {**raised, "measurements": {"limit": 75.0}})
     assert alarm_state() == (["temperature"], 75.0, True)
     cleared = event("gateway.alarm.cleared", device="boiler", mapping="temperature")
-    demo.scene.told(NAMES[1], cleared)
+    demo.scene.handle_log_line(NAMES[1], cleared)
     assert alarm_state() == ([], 75.0, False)
 
 

@@ -20,8 +20,8 @@ from heliograph.apps.demo.terminal import render_live_view, sparkline, summary
 NAMES = ("g1@a", "g2@b", "g3@c")
 
 
-def create_scene(*, looking: bool = True) -> Scene:
-    return Scene(NAMES, ["boiler", "chiller"], looking=looking)
+def create_scene(*, receives_telemetry: bool = True) -> Scene:
+    return Scene(NAMES, ["boiler", "chiller"], receives_telemetry=receives_telemetry)
 
 
 def event(name: str, at: float = 0.0, **metadata: Any) -> dict[str, Any]:
@@ -34,7 +34,7 @@ def alarm(name: str, told_by: str, limit: float = 75.0) -> dict[str, Any]:
 
 
 def check_results(scene: Scene) -> dict[str, bool | None]:
-    return {check.topic: check.kept for check in checks(scene)}
+    return {check.topic: check.passed for check in checks(scene)}
 
 
 def test_checks_do_not_pass_without_observations() -> None:
@@ -42,7 +42,7 @@ def test_checks_do_not_pass_without_observations() -> None:
 
 
 def test_telemetry_checks_are_skipped_with_an_external_collector() -> None:
-    results = check_results(create_scene(looking=False))
+    results = check_results(create_scene(receives_telemetry=False))
 
     assert {topic for topic, passed in results.items() if passed is None} == {
         "values",
@@ -53,14 +53,14 @@ def test_telemetry_checks_are_skipped_with_an_external_collector() -> None:
 
 def test_holders_follow_the_taken_and_released_events() -> None:
     scene = create_scene()
-    scene.told("g1@a", event("gateway.device.taken", device="boiler"))
-    scene.told("g2@b", event("gateway.device.taken", device="chiller"))
+    scene.handle_log_line("g1@a", event("gateway.device.taken", device="boiler"))
+    scene.handle_log_line("g2@b", event("gateway.device.taken", device="chiller"))
 
     assert scene.holders("boiler") == ["g1@a"]
     assert check_results(scene)["shares"]
     assert not scene.shared  # they have not met
 
-    scene.told("g1@a", event("gateway.device.given_up", device="boiler"))
+    scene.handle_log_line("g1@a", event("gateway.device.given_up", device="boiler"))
 
     assert scene.holders("boiler") == []
 
@@ -68,14 +68,14 @@ def test_holders_follow_the_taken_and_released_events() -> None:
 def test_failover_is_timed_from_the_kill_to_the_last_takeover() -> None:
     scene = create_scene()
     for device in ("boiler", "chiller"):
-        scene.told("g1@a", event("gateway.device.taken", device=device))
+        scene.handle_log_line("g1@a", event("gateway.device.taken", device=device))
     scene.killed("g1@a")
     assert scene.failover is not None
     scene.failover.at = 100.0
 
-    scene.told("g2@b", event("gateway.device.taken", 100.5, device="boiler"))
+    scene.handle_log_line("g2@b", event("gateway.device.taken", 100.5, device="boiler"))
     assert scene.failover.taken.keys() == {"boiler"}
-    scene.told("g3@c", event("gateway.device.taken", 101.5, device="chiller"))
+    scene.handle_log_line("g3@c", event("gateway.device.taken", 101.5, device="chiller"))
 
     assert scene.failover.over
     assert scene.failover.took == 1.5
@@ -83,10 +83,10 @@ def test_failover_is_timed_from_the_kill_to_the_last_takeover() -> None:
     assert not check_results(scene)["return"]
 
     scene.returning()
-    scene.told("g2@b", event("gateway.device.given_up", 110.0, device="boiler"))
-    scene.told("g3@c", event("gateway.device.given_up", 110.2, device="chiller"))
-    scene.told("g1@a", event("gateway.device.taken", 110.1, device="boiler"))
-    scene.told("g1@a", event("gateway.device.taken", 110.5, device="chiller"))
+    scene.handle_log_line("g2@b", event("gateway.device.given_up", 110.0, device="boiler"))
+    scene.handle_log_line("g3@c", event("gateway.device.given_up", 110.2, device="chiller"))
+    scene.handle_log_line("g1@a", event("gateway.device.taken", 110.1, device="boiler"))
+    scene.handle_log_line("g1@a", event("gateway.device.taken", 110.5, device="chiller"))
 
     assert scene.failover.ended
     assert scene.failover.overlap == pytest.approx(-0.1)
@@ -123,10 +123,10 @@ def test_failover_check_fails_after_five_seconds() -> None:
 def test_alarm_check_requires_the_same_alarm_on_all_gateways() -> None:
     scene = create_scene()
     for name, told_by in zip(NAMES, ("g1@a", "g1@a", "g2@b"), strict=True):
-        scene.told(name, alarm("gateway.alarm.raised", told_by))
+        scene.handle_log_line(name, alarm("gateway.alarm.raised", told_by))
     assert not check_results(scene)["alarm"]
 
-    scene.told("g3@c", alarm("gateway.alarm.raised", "g1@a"))
+    scene.handle_log_line("g3@c", alarm("gateway.alarm.raised", "g1@a"))
 
     assert check_results(scene)["alarm"]
 
@@ -134,22 +134,22 @@ def test_alarm_check_requires_the_same_alarm_on_all_gateways() -> None:
 def test_broadcast_records_the_latency_to_each_other_gateway() -> None:
     scene = create_scene()
     for name, at in (("g3@c", 10.003), ("g1@a", 10.0), ("g2@b", 10.002)):
-        scene.told(name, {**alarm("gateway.alarm.raised", "g1@a"), "time": at})
+        scene.handle_log_line(name, {**alarm("gateway.alarm.raised", "g1@a"), "time": at})
 
     assert scene.broadcast is not None
     assert (scene.broadcast.device, scene.broadcast.root) == ("boiler", "g1@a")
     assert [name for name, _ in scene.broadcast.hops] == ["g2@b", "g3@c"]
     assert [after for _, after in scene.broadcast.hops] == pytest.approx([0.002, 0.003])
 
-    scene.told("g1@a", {**alarm("gateway.alarm.raised", "g1@a"), "time": 20.0})
+    scene.handle_log_line("g1@a", {**alarm("gateway.alarm.raised", "g1@a"), "time": 20.0})
     assert scene.broadcast.hops == []
 
 
 def test_alarm_stays_active_on_a_gateway_until_it_clears_or_the_gateway_is_killed() -> None:
     scene = create_scene()
     for name in NAMES:
-        scene.told(name, alarm("gateway.alarm.raised", "g1@a"))
-    scene.told("g2@b", alarm("gateway.alarm.cleared", "g1@a"))
+        scene.handle_log_line(name, alarm("gateway.alarm.raised", "g1@a"))
+    scene.handle_log_line("g2@b", alarm("gateway.alarm.cleared", "g1@a"))
     scene.killed("g1@a")
 
     assert scene.raised == {"g1@a": {}, "g2@b": {}, "g3@c": {("boiler", "temperature"): 75.0}}
@@ -160,10 +160,10 @@ def test_dropped_counts_are_summed(dropped: int) -> None:
     scene = create_scene()
     for name in NAMES:
         export = {"traces": {"exported": 5, "dropped": {"queue_full": dropped}}}
-        scene.told(name, {"kind": "summary", "export": export})
+        scene.handle_log_line(name, {"kind": "summary", "export": export})
 
     (check,) = [check for check in checks(scene) if check.topic == "dropped"]
-    assert check.kept is (dropped == 0)
+    assert check.passed is (dropped == 0)
     assert check.text == (
         "The gateways dropped 9 spans, metric points or log events"
         if dropped
@@ -200,11 +200,11 @@ def test_rejected_request_is_listed_with_its_reason(
 ) -> None:
     scene = create_scene()
     for name in NAMES:
-        scene.told(name, {"kind": "summary", "export": {}})
+        scene.handle_log_line(name, {"kind": "summary", "export": {}})
     scene.refusals = [refusal]
 
     (check,) = [check for check in checks(scene) if check.topic == "dropped"]
-    assert (check.kept, check.text) == (passed, text)
+    assert (check.passed, check.text) == (passed, text)
 
 
 @pytest.mark.parametrize("size", [(80, 24), (140, 40)])
@@ -272,12 +272,12 @@ def test_event_counts_are_read_from_a_file_that_may_be_missing(tmp_path: Path) -
 def test_one_gateway_that_polls_everything_has_not_shared_the_devices() -> None:
     scene = create_scene()
     for device in scene.devices:
-        scene.told("g1@a", event("gateway.device.taken", device=device))
+        scene.handle_log_line("g1@a", event("gateway.device.taken", device=device))
     assert not check_results(scene)["shares"]
 
     # The lines of different gateways may arrive in any order.
-    scene.told("g2@b", event("gateway.device.taken", device="chiller"))
-    scene.told("g1@a", event("gateway.device.given_up", device="chiller"))
+    scene.handle_log_line("g2@b", event("gateway.device.taken", device="chiller"))
+    scene.handle_log_line("g1@a", event("gateway.device.given_up", device="chiller"))
 
     assert check_results(scene)["shares"]
 
@@ -286,7 +286,7 @@ def test_data_that_is_still_queued_at_exit_fails_the_delivery_check() -> None:
     scene = create_scene()
     for name in NAMES:
         export = {"traces": {"exported": 5, "queued": 2, "dropped": {}, "away": False}}
-        scene.told(name, {"kind": "summary", "export": export})
+        scene.handle_log_line(name, {"kind": "summary", "export": export})
 
     assert not check_results(scene)["dropped"]
 
@@ -304,12 +304,12 @@ def test_live_view_shows_a_device_in_red_until_its_alarm_clears() -> None:
     name = next(iter(demo.scene.gateways))
     red_boiler = "\x1b[1;31mboiler"
 
-    demo.scene.told(name, alarm("gateway.alarm.raised", name))
+    demo.scene.handle_log_line(name, alarm("gateway.alarm.raised", name))
     assert red_boiler in render(demo)
 
-    demo.scene.told(name, alarm("gateway.alarm.cleared", name))
+    demo.scene.handle_log_line(name, alarm("gateway.alarm.cleared", name))
     assert red_boiler not in render(demo)
 
 
 def test_empty_endpoint_selects_the_builtin_collector() -> None:
-    assert Demo(endpoint="").scene.looking
+    assert Demo(endpoint="").scene.receives_telemetry

@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from heliograph.partisan.protocol import DeliveryConfig, IncomingStream, OutgoingStream
+from heliograph.partisan.protocol.heliograph_marks import Identity, run_of, stream_key
 from heliograph.partisan.protocol.overlay.history import NEVER, Past, keep
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom
@@ -50,3 +51,11 @@ def test_keep_evicts_the_oldest_entry() -> None:
     keep(remembered=table, name=PEER, kept=2, limit=1)
 
     assert table == {PEER: 2}
+
+
+def test_stream_markers_accept_former_names() -> None:
+    identity = Identity(incarnation=7, actor=b"")
+    base = identity.stream(1, apart=True)
+
+    assert base == identity.stream(1, per_name=True) != identity.stream(1)
+    assert run_of(stream_key(base)) == 7

@@ -151,15 +151,15 @@ def test_refusal_of_an_unknown_number_is_ignored() -> None:
 
 def test_receiver_rejects_messages_behind_a_refused_one() -> None:
     config = DeliveryConfig()
-    for apart in (False, True):
-        base = make_identity(1).stream(1, apart=apart)
+    for per_name in (False, True):
+        base = make_identity(1).stream(1, per_name=per_name)
         stream: IncomingStream[int] = IncomingStream(N1, UNDEFINED, base, config)
         assert stream.accept(base + 2, 2) is Verdict.HELD
         assert stream.next_buffered is None
         stream.refuse()
         assert stream.held == 0
         assert stream.accept(base + 2, 2) is Verdict.REFUSED
-        assert stream.closed is not apart
+        assert stream.closed is not per_name
     # A per-name stream resumes when the refused message is retransmitted.
     assert stream.accept(base + 1, 1) is Verdict.DELIVER
     assert stream.accept(base + 3, 3) is Verdict.HELD

@@ -6,6 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
+from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
 from heliograph.apps.demo.observations import (
     POLL_INTERVAL_S,
     VALUES,
@@ -22,6 +23,7 @@ _MAX_LISTED_REJECTIONS: Final = 3
 _SIGNALS: Final = {"spans": "traces", "metrics": "metrics", "logs": "logs"}
 
 
+@resolve_aliases
 @dataclass(frozen=True, slots=True)
 class Check:
     """A check and its result.
@@ -29,13 +31,14 @@ class Check:
     Attributes:
         topic: A machine-readable name.
         text: A sentence that describes the result, including the measured values.
-        kept: Whether the check passed, or None if it was skipped because the telemetry goes to an
+        passed: Whether the check passed, or None if it was skipped because the telemetry goes to an
             external collector.
     """
 
     topic: str
     text: str
-    kept: bool | None
+    passed: bool | None = REQUIRED
+    kept: bool | None = alias("passed")
 
 
 def checks(scene: Observations) -> list[Check]:
@@ -43,7 +46,7 @@ def checks(scene: Observations) -> list[Check]:
 
     def if_received(check: Check) -> Check:
         """Skip a check of the telemetry if an external collector receives it."""
-        return check if scene.looking else replace(check, kept=None)
+        return check if scene.receives_telemetry else replace(check, passed=None)
 
     return [
         _check_cluster(scene),
@@ -61,8 +64,8 @@ def checks(scene: Observations) -> list[Check]:
 
 def summarize_checks(results: list[Check], *, interrupted: bool = False) -> str:
     """Summarize the checks in one line."""
-    passed = sum(check.kept is True for check in results)
-    skipped = sum(check.kept is None for check in results)
+    passed = sum(check.passed is True for check in results)
+    skipped = sum(check.passed is None for check in results)
     total = len(results) - skipped
     skipped_note = f"; {skipped} need the built-in collector" if skipped else ""
     if interrupted:

@@ -224,7 +224,7 @@ class PageViewer:
             "elapsed": round(demo.elapsed, 1),
             "seconds": demo.seconds,
             "endpoint": without_password(demo.endpoint)[:200],
-            "looking": demo.scene.looking,
+            "looking": demo.scene.receives_telemetry,
             "spans": counts["spans"],
             "points": counts["metrics"],
             "logs": counts["logs"],
@@ -292,4 +292,4 @@ class PageViewer:
 
 
 def _check(check: Check) -> Plain:
-    return {"topic": check.topic, "text": check.text, "kept": check.kept}
+    return {"topic": check.topic, "text": check.text, "kept": check.passed}

@@ -124,7 +124,7 @@ class Observations:
     """All observations so far.
 
     Args:
-        looking: Whether the built-in collector receives the telemetry, rather than an external one.
+        receives_telemetry: Whether the built-in collector is used, rather than an external one.
 
     Attributes:
         series: The recent values, by device and mapping.
@@ -142,10 +142,12 @@ class Observations:
     gateways: dict[str, GatewayView]
     devices: tuple[str, ...]
 
-    def __init__(self, names: Iterable[str], devices: Iterable[str], *, looking: bool) -> None:
+    def __init__(
+        self, names: Iterable[str], devices: Iterable[str], *, receives_telemetry: bool
+    ) -> None:
         self.gateways = {name: GatewayView(name) for name in names}
         self.devices = tuple(devices)
-        self.looking = looking
+        self.receives_telemetry = receives_telemetry
         self.series: dict[tuple[str, str], DeviceSeries] = {}
         self.retry: Trace | None = None
         self.latest: deque[Trace] = deque(maxlen=4)

@@ -198,7 +198,7 @@ def _lines(lines: Iterable[Line], maximum: int, *, last: bool = False) -> Render
 
 def result_label(check: Check) -> str:
     """Return the label for a check's result."""
-    return {True: "ok", False: "FAILED", None: "not checked"}[check.kept]
+    return {True: "ok", False: "FAILED", None: "not checked"}[check.passed]
 
 
 def summary(results: Iterable[Check]) -> RenderableType:
