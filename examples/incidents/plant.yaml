@@ -14,7 +14,7 @@ events:
 metrics:
   plant.tank.level:
     brief: Level of a tank
-    instrument: last_value
+    instrument: gauge
     event: plant.tank.measured
     measurement: level
     tags: [tank]
