@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The README's trace is the example's, and its performance table is consistent."""
+"""The README stays short, its programs print no warnings, and its trace and table are accurate."""
 
 from __future__ import annotations
 
@@ -8,11 +8,40 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.page_runner import CODE_BLOCK, PageRunner
+from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner
 from tests.support.processes import REPOSITORY
 
 README = (REPOSITORY / "README.md").read_text(encoding="utf-8")
 NANOSECONDS_PER_UNIT = {"ns": 1, "µs": 1e3, "ms": 1e6, "s": 1e9}
+MAX_WORDS = 850
+
+
+def test_readme_is_within_the_word_limit() -> None:
+    assert len(README.split()) <= MAX_WORDS
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "command",
+    [
+        "python app.py",
+        "heliograph collect -- python charge.py",
+        "heliograph collect -- python examples/toolkit/remote_boiler.py",
+    ],
+)
+def test_program_prints_no_warning(command: str, tmp_path: Path) -> None:
+    (tmp_path / "examples").symlink_to(REPOSITORY / "examples")
+    with PageRunner(tmp_path) as runner:
+        for _, block in CODE_BLOCK.findall(README):
+            if name := FILE_NAME_COMMENT.fullmatch(block.partition("\n")[0]):
+                runner.write(name[1], block)
+        runner.run_command("heliograph catalog python billing.yaml --output billing_events.py")
+
+        stderr = runner.run_command(f"{command} 2>&1 >stdout.txt")
+
+    # The receiver prints a summary, and the boiler example logs some of its events.
+    expected_prefixes = ("Received ", "INFO ")
+    assert [line for line in stderr.splitlines() if not line.startswith(expected_prefixes)] == []
 
 
 @pytest.mark.medium
