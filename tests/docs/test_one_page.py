@@ -13,7 +13,7 @@ from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner
 from tests.support.processes import REPOSITORY
 
 PAGE = (REPOSITORY / "docs" / "start" / "one-page.md").read_text(encoding="utf-8")
-MAX_WORDS = 1050
+MAX_WORDS = 1080
 BLOCKS = CODE_BLOCK.findall(PAGE)
 FILES = {
     name[1]: block
@@ -34,7 +34,7 @@ async def send(message):
     print(message.get("body", b"").decode())
 
 
-request = {"type": "http", "method": "GET", "path": "/metrics/", "query_string": b""}
+request = {"type": "http", "method": "GET", "path": "/metrics", "query_string": b""}
 asyncio.run(app({**request, "headers": []}, receive, send))
 """
 
@@ -118,6 +118,18 @@ def test_export_example_exports_the_span_the_event_and_the_metrics(runner: PageR
 
 
 @pytest.mark.thorough
+def test_export_example_prints_no_warning(runner: PageRunner) -> None:
+    stderr = runner.run_command(f"{find_inline_command('heliograph collect')} 2>&1 >stdout.txt")
+
+    assert re.fullmatch(r"Received .*\n", stderr)
+
+
+@pytest.mark.thorough
+def test_service_example_prints_no_warning(runner: PageRunner) -> None:
+    assert runner.run_command("python service.py") == ""
+
+
+@pytest.mark.thorough
 def test_service_example_serves_prometheus_metrics(runner: PageRunner) -> None:
     runner.write("scrape.py", SCRAPE)
 
@@ -125,6 +137,7 @@ def test_service_example_serves_prometheus_metrics(runner: PageRunner) -> None:
 
     assert re.search(r'(?m)^mail_volume_total\{.*kind="receipt".*\} 512', output)
     assert re.search(r"(?m)^mail_send_duration_seconds_count\{.*\} 1$", output)
+    assert re.search(r"(?m)^mail_backlog\{.*\} 4(\.0)?$", output)
 
 
 @pytest.mark.thorough
