@@ -283,3 +283,42 @@ def test_polled_message_gets_the_fields_bound_under_another_span(collector, nest
     spans, _ = by_name(collector)
     guests = [spans[f"message {number}"].attributes.get("guest") for number in range(4)]
     assert guests == ["acme", None, "initech", None]
+
+
+LATE_RECEIVE = """
+import contextlib, sys
+import heliograph
+from heliograph import otel
+from opentelemetry import trace
+
+otel.configure(auto_instrument=True)
+tracer = trace.get_tracer("worker")
+
+def process(name, guest):
+    receive = tracer.start_span("receive", kind=trace.SpanKind.CONSUMER)
+    with tracer.start_as_current_span(name, kind=trace.SpanKind.CONSUMER):
+        in_child = sys.argv[1] == "child"
+        with tracer.start_as_current_span("child") if in_child else contextlib.nullcontext():
+            receive.end()
+            if guest:
+                heliograph.bind(guest=guest)
+
+for name, guest in ("first", "acme"), ("second", None):
+    with heliograph.bind() if sys.argv[1] == "child" else contextlib.nullcontext():
+        process(name, guest)
+"""
+
+
+def test_field_ends_with_its_message_if_the_receive_span_ends_late(collector):
+    run_script(LATE_RECEIVE, "message", export_to=collector)
+
+    assert collector.span("first").attributes["guest"] == "acme"
+    assert "guest" not in collector.span("second").attributes
+
+
+def test_bind_block_limits_a_field_if_a_child_span_ends_the_receive_span(collector):
+    run_script(LATE_RECEIVE, "child", export_to=collector)
+
+    children = [span for span in collector.spans if span.name == "child"]
+    assert [span.attributes.get("guest") for span in children] == ["acme", None]
+    assert "guest" not in collector.span("second").attributes

@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from opentelemetry.context import Context, get_current
+from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import MAX_BOUND_FIELDS, Overrides, Scope
 
@@ -49,6 +50,8 @@ class HandledRequest(Scope):
 
     def on_handover(self) -> None:
         """Remember the OpenTelemetry context that is current without the message's span."""
+        if getattr(get_current_span(), "request", None) is self:
+            return  # the span is already current, so the message is being handled here
         with suppress(TypeError):  # the application has attached a plain `dict`
             self._outer_context = weakref.ref(get_current())
 
