@@ -65,6 +65,7 @@ _INSTRUMENTATION_ONLY_VARIABLES: Final = (
     "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_",
     "OTEL_PYTHON_EXCLUDED_URLS",
     "OTEL_PYTHON_FASTAPI_EXCLUDED_URLS",
+    "OTEL_PYTHON_INSTRUMENTATION_HTTP_CAPTURE_ALL_METHODS",
 )
 
 
@@ -301,9 +302,9 @@ def _instrument_flask(instrument_app: Callable[[Any], object], application: Any)
 def _can_use_fastapi_telemetry() -> bool:
     """Return whether FastAPI's faster built-in telemetry can replace the instrumentation.
 
-    Only the instrumentation supports the environment variables that exclude URLs or capture
-    headers. It is also the only source of the old HTTP semantic conventions, which dashboards may
-    depend on unless OTEL_SEMCONV_STABILITY_OPT_IN selects the stable ones.
+    Only the instrumentation supports the environment variables that exclude URLs, or capture
+    headers or all methods. It is also the only source of the old HTTP semantic conventions, which
+    dashboards may depend on unless OTEL_SEMCONV_STABILITY_OPT_IN selects the stable ones.
     """
     return (
         find_spec("fastapi.telemetry") is not None

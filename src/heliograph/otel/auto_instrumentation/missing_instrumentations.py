@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import os
+import re
 import sys
 from collections.abc import Container, Iterator
 from importlib.metadata import Distribution, distributions, entry_points
@@ -80,6 +81,20 @@ _COVERED_BY: Final = {
     "starlette": ("fastapi",),
     **dict.fromkeys(_DRIVERS, ("sqlalchemy", "tortoise")),
 }
+# Instrumentation -> the module with which its library traces requests even without it.
+_BUILTIN_TELEMETRY: Final = {
+    "fastapi": "fastapi.telemetry",
+    "starlette": "starlette.middleware.opentelemetry",
+}
+# Patterns of instrumentation names, and of the `NAME=value` settings that those share.
+_SERVERS: Final = "aiohttp-server|django|falcon|fastapi|flask|pyramid|starlette|tornado"
+_CLIENTS: Final = "aiohttp-client|httpx|requests|urllib3"
+_SHARED_SETTINGS: Final = (
+    (_SERVERS, "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_SERVER_"),
+    (_CLIENTS, "OTEL_INSTRUMENTATION_HTTP_CAPTURE_HEADERS_CLIENT_"),
+    (f"{_SERVERS}|{_CLIENTS}", "OTEL_PYTHON_(EXCLUDED_URLS|INSTRUMENTATION_HTTP_)"),
+    (f"{_SERVERS}|{_CLIENTS}", "OTEL_SEMCONV_STABILITY_OPT_IN=.*http/dup"),
+)
 # Django imports the driver named in its settings, so the application itself doesn't.
 _DRIVER_LOADER: Final = "django"
 _TELEMETRY_PACKAGES: Final = frozenset({"heliograph", "opentelemetry"})
@@ -116,6 +131,8 @@ class _Findings:
         self.missing: dict[str, None] = {}
         """The missing packages, as an ordered set."""
         self.logged: set[str] = set()
+        self.checked: set[str] = set()
+        """The instrumentations whose environment variables have been checked."""
 
 
 _findings: Final = _Findings()
@@ -166,6 +183,28 @@ def warn_missing_packages() -> None:
             "pip install %s opentelemetry-sdk",
             " ".join(unlogged),
         )
+    needed = {package.removeprefix(_PACKAGE_PREFIX) for package in _findings.logged}
+    needed.update(name for name, module in _BUILTIN_TELEMETRY.items() if module in sys.modules)
+    for name in sorted(needed - _findings.checked):
+        _findings.checked.add(name)
+        _warn_ignored_variables(name)
+
+
+def _warn_ignored_variables(name: str) -> None:
+    """Log the variables that only this instrumentation would apply, if it isn't installed."""
+    patterns = [pattern for names, pattern in _SHARED_SETTINGS if re.fullmatch(names, name)]
+    pattern = "|".join([*patterns, f"OTEL_PYTHON_{name.upper().replace('-', '_')}_"])
+    settings = os.environ.copy().items()
+    ignored = [key for key, value in settings if value and re.match(pattern, f"{key}={value}")]
+    if ignored and not _packages_with_entry_point(name):
+        _log.warning(
+            "%s ignores %s without its instrumentation. To fix that: pip install %s "
+            "opentelemetry-sdk%s",
+            name,
+            ", ".join(sorted(ignored)),
+            _PACKAGE_PREFIX + name,
+            ", and don't use OpenTelemetryMiddleware too" if name == "starlette" else "",
+        )
 
 
 def missing_installed_packages() -> Iterator[tuple[str, str]]:
@@ -206,7 +245,7 @@ def _top_level_modules(distribution: Distribution) -> set[str]:
 def _is_instrumented(library: str, present: Container[str]) -> bool:
     if library == "fastapi" and find_spec("fastapi.telemetry") is not None:
         return True  # newer versions have built-in telemetry
-    if library == "starlette" and "starlette.middleware.opentelemetry" in sys.modules:
+    if library == "starlette" and _BUILTIN_TELEMETRY[library] in sys.modules:
         return True  # the application uses Starlette's own middleware
     if any(other in present for other in _COVERED_BY.get(library, ())):
         return True
