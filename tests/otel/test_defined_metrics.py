@@ -59,6 +59,20 @@ def test_definition_is_exported_and_scraped(collector, tmp_path, shared):
     assert (point.attributes, point.value) == ({"country": "de"}, 1)
 
 
+@pytest.mark.parametrize("shared", [False, pytest.param(True, marks=posix_only)])
+def test_definition_is_scraped_but_not_exported_if_signals_omits_metrics(
+    collector, tmp_path, shared
+):
+    options = {"multiprocess_dir": tmp_path / "m"} if shared else {}
+    with exporting(collector, metrics=[orders()], signals=["traces"], **options) as app:
+        with app.telemetry.span("depot.pack"):
+            app.telemetry.execute("depot.ordered", {})
+        assert scrape("depot_orders") == {"depot_orders_total": 1}
+
+    assert [span.name for span in collector.spans] == ["depot.pack"]
+    assert collector.metrics == []
+
+
 def test_single_definition_and_generator_are_accepted(collector):
     for argument in orders(), (definition for definition in [orders()]):
         with exporting(collector, metrics=argument) as app:

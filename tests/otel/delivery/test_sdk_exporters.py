@@ -399,15 +399,16 @@ class TestVariables:
 
         assert settings.destinations["traces"].shown == "RecordingExporter"
 
-    def test_endpoint_none_only_allows_the_console(self, install, monkeypatch, capsys):
+    @pytest.mark.parametrize("endpoint", ["none", "console"])
+    def test_local_endpoint_only_allows_the_console(self, install, monkeypatch, capsys, endpoint):
         exporter = RecordingExporter()
         install(lambda: exporter)
         monkeypatch.setenv("OTEL_TRACES_EXPORTER", "vendor,console")
-        with exporting("none", CATALOG) as app:
+        with exporting(endpoint, CATALOG) as app:
             fill(app.telemetry)
 
         assert exporter.calls == []
-        assert "plant.fill" in capsys.readouterr().err
+        assert capsys.readouterr().err.count('"name": "plant.fill"') == 1
 
     @pytest.mark.medium
     def test_unusable_exporter_only_disables_its_own_export(self, install, caplog):

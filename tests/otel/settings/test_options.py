@@ -19,7 +19,7 @@ from heliograph.otel import (
     instrument,
     setup,
 )
-from heliograph.otel.settings.configuration import InstrumentOptions, Options
+from heliograph.otel.settings.configuration import InstrumentOptions, Options, resolve_settings
 from tests.support.bakery import bakery_catalog
 
 
@@ -159,3 +159,34 @@ def test_valid_limits_and_delays_are_not_reported(caplog):
     with configure("none", signals=[], attribute_limits=limits, backoff=Backoff(1, math.inf)):
         assert "attribute_limits" not in caplog.text
         assert "backoff" not in caplog.text
+
+
+def flags_of(function):
+    parameters = inspect.signature(function).parameters
+    return [name for name in parameter_defaults(function) if "bool" in parameters[name].annotation]
+
+
+@pytest.mark.parametrize("flag", sorted({*flags_of(configure)} - {"staleness_markers"}))
+@pytest.mark.parametrize(("value", "effect"), [("false", True), ("true", True), ("", False)])
+def test_string_as_a_flag_is_logged_with_its_effect(flag, value, effect, caplog):
+    resolve_settings(Options(**{flag: effect}), {})
+    assert caplog.messages == []
+
+    resolve_settings(Options(**{flag: value}), {})
+    (line,) = caplog.messages
+    assert line.startswith(flag)
+    assert f"counts as {effect}" in line
+
+
+def test_string_as_staleness_markers_is_only_rejected(caplog):
+    with pytest.raises(ConfigurationError, match="staleness_markers"):
+        configure("none", staleness_markers="true")
+
+    assert caplog.messages == []
+
+
+@pytest.mark.parametrize("flag", flags_of(instrument))
+def test_instrument_logs_a_string_as_a_flag(flag, telemetry, caplog):
+    instrument(telemetry=telemetry, **{flag: "false"}).shutdown()
+
+    assert f"{flag} is the string 'false'" in caplog.text
