@@ -62,7 +62,7 @@ def test_edited_service_aggregates_metrics_of_all_processes(collector, tmp_path)
             app.request("/order", b"")
         job = "import shop; shop.ORDERS.labels('de').inc(5)"
         run_script(job, export_to=unreachable_endpoint(), cwd=tmp_path, **workers)
-        scraped = app.request("/metrics/")
+        scraped = app.request("/metrics")
         assert re.search(r'(?m)^shop_orders_total\{.*country="de".*\} 15(\.0)?$', scraped), scraped
         assert "process_resident_memory_bytes" in scraped
         app.stop()
