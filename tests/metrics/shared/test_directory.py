@@ -65,6 +65,15 @@ def test_world_writable_directory_is_rejected(tmp_path: Path) -> None:
     )
 
 
+def test_volume_of_another_user_gets_the_advice_to_use_a_subdirectory(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    tmp_path.chmod(0o777)
+    monkeypatch.setattr("os.geteuid", lambda: tmp_path.stat().st_uid + 1)
+
+    assert rejection_message(tmp_path).endswith("use a subdirectory of it")
+
+
 def test_regular_file_is_rejected(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
 

@@ -177,10 +177,10 @@ def check_directory(path: Path) -> None:
     if sys.platform == "win32":
         return  # POSIX ownership and permissions don't apply
     status = path.stat()
-    if status.st_uid != os.geteuid():
-        raise DirectoryError(_describe_wrong_owner(path, status.st_uid, os.geteuid()))
     if status.st_mode & 0o002:
         raise DirectoryError(f"every user can write to {path}; use a subdirectory of it")
+    if status.st_uid != os.geteuid():
+        raise DirectoryError(_describe_wrong_owner(path, status.st_uid, os.geteuid()))
     kind = filesystem(path)
     if REMOTE.fullmatch(kind):
         raise DirectoryError(
