@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+import inspect
+import operator
 from bisect import bisect_left
 from fractions import Fraction
 from typing import Any
@@ -143,7 +145,7 @@ INVALID_ARGUMENTS: list[tuple[str, dict[str, Any], str]] = [
     ("histogram", {"buckets": 3}, "buckets is 3; expected a list"),
     ("histogram", {"buckets": [1, "2"]}, "bucket '2'; expected a number"),
     ("histogram", {"buckets": [True]}, "bucket True; expected a number"),
-    ("histogram", {"buckets": [1, float("inf")]}, "bucket inf; omit it"),
+    ("histogram", {"buckets": [float("inf"), 1]}, "bucket inf; omit it"),
     ("histogram", {"buckets": [float("nan")]}, "bucket nan; omit it"),
     ("histogram", {"buckets": [1, 1]}, "bucket 1 is not above 1; bounds must be increasing"),
     ("summary", {"tags": "ab"}, "tags is the string 'ab'; write ['ab']"),
@@ -237,3 +239,31 @@ def test_explicit_bounds_override_the_default():
     definition = metrics.histogram("shop.sold.size", unit="s", buckets=metrics.DEFAULT_BUCKETS)
 
     assert definition.buckets == metrics.DEFAULT_BUCKETS
+
+
+def test_final_infinite_bucket_is_ignored() -> None:
+    assert metrics.histogram("shop.order.size", buckets=(1, 5, float("inf"))).buckets == (1, 5)
+
+
+@pytest.mark.parametrize(
+    ("options", "unit"),
+    [({}, ""), ({"unit": "1"}, "1"), ({"unit": "By"}, "By"), ({"measurement_unit": "s"}, "s")],
+)
+def test_gauge_has_no_unit_by_default(options: dict[str, Any], unit: str) -> None:
+    assert metrics.gauge("shop.queue.length", **options).unit == unit
+    assert metrics.last_value("shop.queue.length", **options).unit == (unit or "1")
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"tags": ["till"], "ended_by": "shop.closed", "keep": {"open": True}, "readings": True},
+        {"event": "shop.polled", "measurement": "wait", "measurement_unit": "ms", "drop": {"a": 1}},
+        {"tag_values": operator.itemgetter("till"), "cardinality_limit": 3, "description": "Wait"},
+    ],
+)
+def test_gauge_takes_the_arguments_of_last_value(options: dict[str, Any]) -> None:
+    gauge = metrics.gauge("shop.queue.time", unit="s", **options)
+
+    assert repr(gauge) == repr(metrics.last_value("shop.queue.time", unit="s", **options))
+    assert inspect.signature(metrics.gauge) == inspect.signature(metrics.last_value)

@@ -10,6 +10,7 @@ from heliograph import Error, metrics
 
 GRIND = heliograph.Span("mill.grind")
 SIFT = heliograph.Span("mill.sift")
+KINDS = [metrics.histogram, metrics.summary, metrics.sum, metrics.gauge, metrics.last_value]
 TWENTY_MS = {"duration": 20_000_000}
 
 
@@ -20,9 +21,7 @@ def record(telemetry, definition, measurements):
     return point.sum if hasattr(point, "sum") else point.value
 
 
-@pytest.mark.parametrize(
-    "kind", [metrics.histogram, metrics.summary, metrics.sum, metrics.last_value]
-)
+@pytest.mark.parametrize("kind", KINDS)
 @pytest.mark.parametrize(("unit", "expected"), [("s", 0.02), ("ms", 20), ("ns", 20_000_000)])
 def test_duration_of_a_span_handle_is_converted(telemetry, caplog, kind, unit, expected):
     definition = kind("mill.grind.duration", event=GRIND, unit=unit)
@@ -44,7 +43,7 @@ def test_duration_of_several_span_handles_is_converted(telemetry):
         {"event": GRIND, "measurement": "wait", "unit": "s"},
         {"event": GRIND, "unit": "s", "measurement_unit": "s"},
         {"event": GRIND, "unit": "{tick}"},
-        {"event": GRIND},
+        {"event": GRIND, "measurement_unit": "ns"},
         {"event": "mill.grind.stop", "unit": "s", "measurement_unit": "s"},
     ],
 )
@@ -62,6 +61,18 @@ def test_duration_of_an_event_name_is_unchanged_and_warns_once(telemetry, caplog
     assert record(telemetry, definition, {"duration": 3}) == 3
     [warning] = caplog.messages
     assert "measurement_unit" in warning
+
+
+@pytest.mark.parametrize("kind", KINDS)
+@pytest.mark.parametrize("event", [GRIND, "mill.grind.stop"])
+def test_duration_without_a_unit_is_unchanged_and_warns(telemetry, caplog, kind, event):
+    name = f"mill.{kind.__name__}.{type(event).__name__}.duration"  # each name only warns once
+    definition = kind(name, event=event)
+
+    [warning] = caplog.messages
+    assert name in warning
+    assert "nanoseconds" in warning
+    assert record(telemetry, definition, TWENTY_MS) == 20_000_000
 
 
 def test_duration_of_an_event_that_ends_no_span_does_not_warn(caplog):

@@ -27,6 +27,7 @@ from heliograph.metrics.definitions import Condition, Definition, DefinitionErro
 from heliograph.metrics.from_catalog import from_catalog
 from heliograph.metrics.kinds import (
     counter,
+    gauge,
     histogram,
     last_value,
     sum,  # noqa: A004 - the established name; callers write metrics.sum
@@ -56,6 +57,7 @@ __all__ = [
     "Test",
     "counter",
     "from_catalog",
+    "gauge",
     "histogram",
     "last_value",
     "sum",

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache
 from inspect import Parameter, signature
 from itertools import pairwise
-from math import isfinite
+from math import inf, isfinite
 from operator import attrgetter, itemgetter, methodcaller
 from typing import Any, Final, NoReturn, TypeAlias
 
@@ -30,6 +30,7 @@ from heliograph.metrics.definitions import (
 
 Events: TypeAlias = NameOrHandle | Iterable[NameOrHandle]
 
+_log: Final = logging.getLogger("heliograph.metrics")
 # The metadata keys from which `error.type` is derived for events without a catalog.
 _DEFAULT_ERROR_SOURCES: Final = (("result", False), ("reason", False))
 
@@ -128,7 +129,7 @@ class DefinitionBuilder:
             if code is not None and not self.text(code, "unit"):
                 self.fail("empty unit", 'expected a UCUM code or "1"')
         key = self.last if measurement is None else measurement
-        if measured is None and unit is not None and key == "duration":
+        if measured is None and key == "duration":
             measured = self._infer_duration_unit(unit)
         source = measured or unit or "1"
         target = unit or source
@@ -145,11 +146,11 @@ class DefinitionBuilder:
         double = factor != 1 or self.instrument in {"histogram", "summary"}
         return {"unit": target, "factor": factor, "double": double}
 
-    def _infer_duration_unit(self, unit: str) -> str | None:
+    def _infer_duration_unit(self, unit: str | None) -> str | None:
         """Return "ns" if the durations are known to be those of spans, and need converting."""
-        if conversion("ns", unit) in {None, 1}:
+        if unit is not None and conversion("ns", unit) in {None, 1}:
             return None
-        if self._has_only_spans:
+        if unit is not None and self._has_only_spans:
             return "ns"
         # A program may emit events with such names itself, with durations in any unit.
         if any(event.rpartition(".")[2] in SPAN_ENDINGS for event in self.events):
@@ -164,6 +165,8 @@ class DefinitionBuilder:
                 self.fail(f"buckets is {_short_repr(buckets)}", 'expected bounds or "exponential"')
             return {"exponential": True}
         bounds = self._validate_items(buckets, "buckets")
+        if bounds[-1:] == (inf,):  # prometheus_client lists the last bucket too
+            bounds = bounds[:-1]
         for bound in bounds:
             if isinstance(bound, bool) or not isinstance(bound, int | float):
                 self.fail(f"bucket {_short_repr(bound)}", "expected a number")
@@ -303,8 +306,15 @@ class _FirstArgumentOnly(ValueObject):
 
 
 @lru_cache(maxsize=1024)  # logs once, even if the definition is rebuilt
-def _warn_of_duration_unit(name: str, unit: str) -> None:
-    logging.getLogger("heliograph.metrics").warning(
+def _warn_of_duration_unit(name: str, unit: str | None) -> None:
+    if unit is None:
+        _log.warning(
+            "The metric %s has no unit, so it records a span's duration in nanoseconds. Pass "
+            'unit="s" and measurement_unit="ns" to convert it.',
+            name,
+        )
+        return
+    _log.warning(
         "The metric %s takes its durations to be in %s, but those of a span are in ns. Pass "
         'measurement_unit="ns" to convert them, or measurement_unit="%s" if you emit your own.',
         name,

@@ -12,6 +12,7 @@ stays at 0.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from typing import Literal
 
 from heliograph.catalog.metric_defaults import CARDINALITY_LIMIT
@@ -122,7 +123,7 @@ def sum(  # noqa: A001 - the established name; callers write metrics.sum
     )
 
 
-def last_value(
+def gauge(
     name: str,
     *,
     event: Events | None = None,
@@ -140,7 +141,7 @@ def last_value(
 ) -> Definition:
     """Define a gauge that reports the latest value of a measurement.
 
-    It takes the arguments of `sum`, except `monotonic`, and two more.
+    It takes the arguments of `sum`, except `monotonic`, and two more. It has no unit by default.
 
     `ended_by` names events that remove series, so that a stale value is not reported forever. Such
     an event removes the series whose tags match its metadata. An event that carries none of the
@@ -153,6 +154,41 @@ def last_value(
     Raises:
         DefinitionError: An argument is invalid.
     """
+    definition = last_value(
+        name,
+        event=event,
+        measurement=measurement,
+        unit=unit,
+        measurement_unit=measurement_unit,
+        tags=tags,
+        tag_values=tag_values,
+        keep=keep,
+        drop=drop,
+        cardinality_limit=cardinality_limit,
+        ended_by=ended_by,
+        readings=readings,
+        description=description,
+    )
+    return definition if unit or measurement_unit else replace(definition, unit="")
+
+
+def last_value(
+    name: str,
+    *,
+    event: Events | None = None,
+    measurement: str | Measure | None = None,
+    unit: str | None = None,
+    measurement_unit: str | None = None,
+    tags: Iterable[str] | Mapping[str, str] | Tagging = (),
+    tag_values: Tagging | None = None,
+    keep: EventFilter | None = None,
+    drop: EventFilter | None = None,
+    cardinality_limit: int = CARDINALITY_LIMIT,
+    ended_by: Events | None = None,
+    readings: bool = False,
+    description: str = "",
+) -> Definition:
+    """Define a `gauge` whose default unit is `1`, so that its Prometheus name ends in `_ratio`."""
     builder = DefinitionBuilder(name, "last_value", event)
     return builder.definition(
         ended_by=builder.ended_by(ended_by, tags, tag_values),
