@@ -10,7 +10,7 @@ from typing import Any
 def http_scope(path: str, root_path: str = "", **overrides: Any) -> dict[str, Any]:
     """Return the scope of a GET request."""
     scope = {"type": "http", "method": "GET", "path": path, "root_path": root_path, "headers": []}
-    return scope | overrides
+    return scope | {"query_string": b""} | overrides
 
 
 def call_asgi(app: Any, scope: dict[str, Any]) -> tuple[int, dict[str, str], bytes]:

@@ -12,7 +12,7 @@ import trio
 from fastapi import FastAPI
 
 from heliograph import web
-from heliograph.web.asgi import application
+from heliograph.web.asgi import Application
 from heliograph.web.routes import Response, WebRequest
 from tests.web.asgi_client import call_asgi, http_scope
 
@@ -69,7 +69,7 @@ def test_route_receives_the_query_and_headers() -> None:
         return Response()
 
     overrides = {"query_string": b"since=3&q=a%20b", "headers": [(b"Accept", b"text/html")]}
-    call_asgi(application({"": capture}), http_scope("/", **overrides))
+    call_asgi(Application({"": capture}), http_scope("/", **overrides))
 
     assert requests[0].query == {"since": "3", "q": "a b"}
     assert requests[0].headers == {"accept": "text/html"}
@@ -81,7 +81,7 @@ def test_stream_is_sent_completely() -> None:
         yield b"c"
 
     status, headers, body = call_asgi(
-        application({"": lambda _: Response(b"a", stream=two)}), http_scope("/")
+        Application({"": lambda _: Response(b"a", stream=two)}), http_scope("/")
     )
 
     assert (status, body) == (200, b"abc")
@@ -109,7 +109,7 @@ def test_stream_is_closed_when_the_client_disconnects() -> None:
             await first.wait()
             return {"type": "http.disconnect"}
 
-        await application({"": lambda _: Response(stream=endless)})(http_scope("/"), receive, send)
+        await Application({"": lambda _: Response(stream=endless)})(http_scope("/"), receive, send)
 
     asyncio.run(serve())
 
@@ -132,7 +132,7 @@ def test_stream_is_closed_when_sending_fails() -> None:
 
     async def serve() -> None:
         stream = endless()  # this reference keeps the garbage collector from closing it
-        app = application({"": lambda _: Response(stream=lambda: stream)})
+        app = Application({"": lambda _: Response(stream=lambda: stream)})
         await app(http_scope("/"), asyncio.Event().wait, send)
         assert ended == [True]
 
@@ -146,7 +146,7 @@ def test_stream_need_not_be_a_generator() -> None:
         reader.feed_eof()
         return reader
 
-    app = application({"": lambda _: Response(stream=read_lines)})
+    app = Application({"": lambda _: Response(stream=read_lines)})
     status, _, body = call_asgi(app, http_scope("/"))
 
     assert (status, body) == (200, b"a\nb\n")

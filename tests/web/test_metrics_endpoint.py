@@ -13,7 +13,7 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 from prometheus_client.parser import text_string_to_metric_families as plain
 
 import heliograph
-from heliograph import metrics
+from heliograph import metrics, web
 from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
 from tests.support.exporting import running_app
@@ -33,6 +33,16 @@ def test_endpoint_serves_process_metrics_in_both_formats() -> None:
     assert plain.content_type.startswith("text/plain")
     assert openmetrics.body.endswith(series + b"# EOF\n")
     assert openmetrics.content_type.startswith("application/openmetrics-text")
+
+
+def test_scrape_returns_the_text_that_the_endpoint_serves() -> None:
+    length = metrics.gauge("page.queue.length")
+    with metrics.Aggregate([length]):
+        heliograph.execute("page.queue", {"length": 4})
+        text = web.scrape()
+
+        assert text == show_metrics(WebRequest("GET", "/metrics")).body.decode()
+    assert 'page_queue_length{otel_scope_name="heliograph.metrics"} 4\n' in text
 
 
 @pytest.mark.medium

@@ -1,12 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A mount path that ends in `/metrics` serves the metrics, and no other mount path does."""
+"""A route, or a mount path that ends in `/metrics`, serves the metrics, and no other path does."""
 
 from __future__ import annotations
 
 from pathlib import Path
 
 import pytest
-from fastapi import FastAPI
+from fastapi import APIRouter, FastAPI
 from werkzeug.exceptions import NotFound
 from werkzeug.middleware.dispatcher import DispatcherMiddleware
 from werkzeug.middleware.proxy_fix import ProxyFix
@@ -35,6 +35,46 @@ def test_fastapi_serves_the_metrics_at_the_mount_path(path: str) -> None:
     app.mount("/metrics", web.asgi())
 
     assert call_asgi(app, http_scope(path))[1]["content-type"] == PROMETHEUS
+
+
+@pytest.mark.parametrize("path", ["/metrics", "/internal/prometheus"])
+@pytest.mark.parametrize("root_path", ["", "/shop"])
+def test_route_serves_the_metrics_before_a_catch_all_route(path: str, root_path: str) -> None:
+    app = FastAPI(redirect_slashes=False)
+    app.add_route(path, web.asgi())
+    app.get("/{path:path}")(lambda path: path)
+
+    def content_type(path: str) -> str:
+        return call_asgi(app, http_scope(root_path + path, root_path))[1]["content-type"]
+
+    assert content_type(path) == PROMETHEUS
+    assert content_type(f"{path}/metrics") == "application/json"
+
+
+def test_route_serves_the_metrics_below_the_prefix_of_a_router() -> None:
+    router = APIRouter()
+    router.add_route("/metrics", web.asgi())
+    app = FastAPI()
+    app.include_router(router, prefix="/ops")
+
+    assert call_asgi(app, http_scope("/ops/metrics"))[1]["content-type"] == PROMETHEUS
+
+
+@pytest.mark.security
+def test_route_does_not_serve_the_metrics_in_place_of_a_live_page(tmp_path: Path) -> None:
+    app = FastAPI()
+    app.add_route("/telemetry", web.asgi(page=web.Page(directory=tmp_path)))
+
+    assert call_asgi(app, http_scope("/telemetry"))[0] == 404
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("path", ["/telemetry/", "/telemetry/other"])
+def test_fastapi_mount_does_not_serve_the_metrics_at_other_paths(path: str) -> None:
+    app = FastAPI()
+    app.mount("/telemetry", web.asgi())
+
+    assert call_asgi(app, http_scope(path))[0] == 404
 
 
 def test_litestar_mount_serves_the_metrics_without_a_redirect() -> None:

@@ -91,11 +91,17 @@ def test_head_has_no_body(serve: Serve) -> None:
 
 
 @pytest.mark.security
+def test_root_serves_the_metrics_for_probes(serve: Serve) -> None:
+    server = serve(0)
+
+    assert http_get(url_of(server, "/")) == http_get(url_of(server))
+
+
 def test_default_is_loopback_and_only_metrics_are_served(serve: Serve) -> None:
     server = serve(0)
 
     assert server._listener.server_address[0] == "127.0.0.1"
-    assert http_request(url_of(server, "/")).status == 404
+    assert http_request(url_of(server, "/other")).status == 404
 
 
 @pytest.mark.parametrize("host", ["::1", "[::1]"])

@@ -113,8 +113,8 @@ class MetricsServer:
                 if _fork_count != self._initial_fork_count and not self._has_shared_totals:
                     self._warn_once(
                         "fork",
-                        f"This process has forked, and its children's events are missing from "
-                        f"/metrics on port {self.port}. Set HELIOGRAPH_MULTIPROCESS_DIR, or "
+                        "This process has forked. If its children emit events, those are missing "
+                        f"from /metrics on port {self.port}. Set HELIOGRAPH_MULTIPROCESS_DIR, or "
                         "multiprocess_dir in otel.configure(), to a directory that they share.",
                     )
         finally:
@@ -142,7 +142,8 @@ class MetricsServer:
         if self._listener is None:
             address = (self._address[0], self.port, *self._address[2:])
             try:
-                self._listener = Listener(self._family, address, {METRICS_ROUTE: self._scrape})
+                routes = dict.fromkeys((METRICS_ROUTE, ""), self._scrape)
+                self._listener = Listener(self._family, address, routes)
             except OSError as failure:
                 is_locked = directory is not None and directory.is_taken(PORT_LOCKS + self.port)
                 # Disabled workers have no directory, but must start just like enabled ones.

@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Mapping
 from typing import TYPE_CHECKING, Final, Self
 
 from heliograph.apps.asgi_server import HttpServer
-from heliograph.web.asgi import application
+from heliograph.web.asgi import Application
 from heliograph.web.panels import File, file_route
 from heliograph.web.routes import HEADERS, Response, Route, Routes, WebRequest
 
@@ -67,7 +67,7 @@ class WebServer:
             **(more or {}),
         }
         guarded = {name: _with_host_check(route, listen.host) for name, route in routes.items()}
-        self._server = HttpServer(application(guarded), listen.host, listen.port)
+        self._server = HttpServer(Application(guarded), listen.host, listen.port)
         self._streams = 0
         self._changed = asyncio.Event()
         self._closing = False

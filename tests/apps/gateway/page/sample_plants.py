@@ -13,7 +13,7 @@ from typing import Any
 
 from heliograph.apps.asgi_server import HttpServer, in_thread
 from heliograph.apps.gateway.page.gateway_page import files
-from heliograph.web.asgi import application
+from heliograph.web.asgi import Application
 from heliograph.web.routes import HEADERS, Response, WebRequest
 
 SLOW_LINE_PROBLEM = (
@@ -264,6 +264,6 @@ def serve_plant(state: dict[str, Any], port: int = 0) -> Iterator[str]:
         "curves": get_curves,
         "device": get_device,
     }
-    server = HttpServer(application(routes), "127.0.0.1", port)
+    server = HttpServer(Application(routes), "127.0.0.1", port)
     with in_thread(server, "plant"):
         yield f"http://127.0.0.1:{server.port}/"
