@@ -13,10 +13,11 @@ from heliograph import metrics
 from heliograph.catalog.prometheus_names import metric_name
 from heliograph.metrics.aggregate import instrument_of
 from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT
+from tests.support.collectors import FakeCollector
 from tests.support.exporting import PROCESS_TIMEOUT_S, run_script, running_app
 from tests.support.http_client import http_request
 from tests.support.ports import free_port
-from tests.support.processes import REPOSITORY
+from tests.support.processes import REPOSITORY, run_process
 from tests.support.scraping import parse_samples
 from tests.support.waiting import wait_until
 
@@ -28,8 +29,28 @@ FILES = {
 }
 PRINT_SCRAPE = """
 from heliograph import web
-request = {"REQUEST_METHOD": "GET", "PATH_INFO": "/metrics"}
-print(b"".join(web.wsgi()(request, lambda *_: None)).decode())
+print(web.scrape())
+"""
+TORNADO_SHOP = """
+import asyncio, sys
+from tornado.web import Application
+import shop, views
+
+class Handler(views.MetricsHandler):
+    def get_current_user(self):
+        return self.get_argument("user", None)
+
+async def main():
+    Application([("/metrics", Handler)], login_url="/login").listen(int(sys.argv[1]), "127.0.0.1")
+    await asyncio.Event().wait()
+
+shop.order()
+asyncio.run(main())
+"""
+CATCH_ALL_ROUTE = """
+@app.get("/{path:path}")
+def front_end(path: str) -> str:
+    return "the front end"
 """
 # The guide's application needs ASGI, but gevent's workers only run WSGI.
 WSGI_SHOP = """
@@ -67,12 +88,44 @@ def wait_for_samples(app, port, prefix, condition):
 @posix_only
 @pytest.mark.thorough
 @pytest.mark.usefixtures("metrics_port")
-def test_mounted_endpoint_starts_at_zero_and_counts(tmp_path):
+def test_route_starts_at_zero_and_counts(tmp_path):
     [line] = re.findall(r"(?m)^shop_orders_total.*\n", PAGE)
     with running_app("uvicorn shop:app --port {port}", cwd=tmp_path) as app:
-        assert line in app.request("/metrics/")
+        assert line in app.request("/metrics")
         app.request("/order")
-        assert parse_samples(app.request("/metrics/"), "shop_") == {"shop_orders_total": 1}
+        assert parse_samples(app.request("/metrics"), "shop_") == {"shop_orders_total": 1}
+
+
+@posix_only
+@pytest.mark.thorough
+def test_scrapes_of_the_route_are_neither_traced_nor_counted(tmp_path):
+    program = FILES["shop.py"].replace('"none",', "auto_instrument=True,") + CATCH_ALL_ROUTE
+    (tmp_path / "shop.py").write_text(program, "utf-8")
+    with (
+        FakeCollector() as collector,
+        running_app("uvicorn shop:app --port {port}", cwd=tmp_path, export_to=collector) as app,
+    ):
+        app.request("/order")
+        for _ in range(5):
+            text = app.request("/metrics")
+        app.stop()
+
+    assert re.findall(r"(?m)^http_server_\w*duration\w*_count.* (\S+)$", text) == ["1"]
+    assert len({span.trace_id for span in collector.spans}) == 1
+
+
+@posix_only
+@pytest.mark.thorough
+@pytest.mark.usefixtures("metrics_port")
+def test_tornado_view_serves_plain_text_behind_its_login(tmp_path):
+    (tmp_path / "server.py").write_text(TORNADO_SHOP, "utf-8")
+    with running_app("python server.py {port}", cwd=tmp_path) as app:
+        anonymous = http_request(f"http://127.0.0.1:{app.port}/metrics")
+        response = http_request(f"http://127.0.0.1:{app.port}/metrics?user=prometheus")
+
+    assert anonymous.status != 200
+    assert response.headers["content-type"].startswith("text/plain")
+    assert parse_samples(response.body.decode(), "shop_") == {"shop_orders_total": 1}
 
 
 @posix_only
@@ -150,10 +203,37 @@ def test_replaced_metrics_have_the_series_of_prometheus_client(tmp_path):
     assert completed.stderr == ""
 
 
-def test_definitions_have_the_listed_prometheus_names():
-    rows = re.findall(r'(?m)^\| `(\w+\(".*\))` \| `(\w+)`', PAGE)
+@pytest.mark.thorough
+@pytest.mark.usefixtures("metrics_port")
+@pytest.mark.parametrize(
+    ("old", "new", "missing"),
+    [
+        ("", "", ""),
+        ('"shop_orders"', '"shop_total_orders"', "shop_total_orders_total{country='de'}"),
+        ('labels("de")', "labels(None)", "shop_orders_total{country='None'}"),
+    ],
+)
+def test_comparison_lists_the_series_that_have_disappeared(tmp_path, old, new, missing):
+    program = FILES["checkout.py"].replace(
+        "metrics=METRICS", "metrics=METRICS, auto_instrument=True"
+    )
+    replaced = REPLACED.format(metrics=", ".join(re.findall(r"(?m)^    # (\w+\(.*\))$", program)))
+    before = run_script(replaced.replace("disable_created_metrics()", "").replace(old, new))
+    after = run_script(f"import prometheus_client\n{program}{PRINT_SCRAPE}", cwd=tmp_path)
+    (tmp_path / "before.txt").write_text(before.stdout, "utf-8")
+    (tmp_path / "after.txt").write_text(after.stdout, "utf-8")
+    [arguments] = re.findall(r"(?m)^python (compare_series.*)$", PAGE)
 
-    assert len(rows) == 5
+    result = run_process(sys.executable, *arguments.split(), cwd=tmp_path)
+
+    assert result.stderr == (f"missing: {missing}\n" if missing else "")
+    assert result.returncode == bool(missing)
+
+
+def test_definitions_have_the_listed_prometheus_names():
+    rows = re.findall(r'(?m)^\| `(\w+\(".*\))`[^|]*\| `(\w+)`', PAGE)
+
+    assert len(rows) == 4
     for source, expected in rows:
         definition = eval(source, vars(metrics).copy())
         assert metric_name(definition.name, definition.unit, instrument_of(definition)) == expected
