@@ -4,8 +4,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import replace
+from decimal import Decimal
+from enum import Enum, StrEnum
 from functools import cache
+from http import HTTPMethod, HTTPStatus
+from pathlib import PurePosixPath
 from typing import Any
+from uuid import UUID
 
 import pytest
 from hypothesis import given, settings
@@ -15,6 +21,7 @@ from heliograph import Error, Ok, Telemetry, metrics
 from heliograph.catalog import Catalog
 from heliograph.catalog.find import load_installed
 from heliograph.metrics import Aggregate, Definition, from_catalog
+from heliograph.metrics.definitions import Tag
 from heliograph.testing.reporters import reported
 
 EVENT = "a.b"
@@ -37,6 +44,28 @@ class Text(str):
         return "something else"
 
 
+class Shouted(StrEnum):
+    GET = "get"
+
+    @property
+    def value(self) -> str:
+        return self._value_.upper()
+
+
+def member_of(value: object) -> Enum:
+    """Return an enum member that has this value."""
+    [member] = Enum("Wrapper", {"MEMBER": value})
+    return member
+
+
+# Many of these compare equal, but convert to different tags.
+PLAIN = [
+    *("", "get", "GET", "1", "true", "x" * 5000, "\udc80", "https://user:secret@example.com/a"),
+    *(0, 0.0, -0.0, False, 1, 1.0, True, 200, 2.5, 2**63, 10**400, float("nan"), None, (1,)),
+    *(Text(""), Text("get"), Decimal(1), Decimal("1.0"), UUID(int=7), PurePosixPath("a")),
+    *(HTTPMethod.GET, HTTPStatus.OK, Shouted.GET),
+]
+CONVERTED = [*PLAIN, *map(member_of, PLAIN)]
 ANYTHING = st.recursive(
     st.one_of(
         st.none(),
@@ -60,7 +89,7 @@ ANYTHING = st.recursive(
     max_leaves=3,
 )
 NUMBERS = st.one_of(st.integers(0, 9), st.floats(0, 9), st.just(1), ANYTHING)
-TAGS = st.one_of(st.sampled_from(["a", "b", 1, True, 1.0]), ANYTHING)
+TAGS = st.one_of(st.sampled_from(["a", "b", 1, True, 1.0]), st.sampled_from(CONVERTED), ANYTHING)
 
 
 def definitions(**options: Any) -> list[Definition]:
@@ -126,6 +155,29 @@ def test_fast_path_agrees_with_the_slow_path(events: Any) -> None:
                 if isinstance(value, str):
                     assert len(value) <= 1024
                     value.encode()  # or it cannot be exported
+
+
+@pytest.mark.parametrize("kind", [None, "string", "int", "float", "number", "bool"])
+@pytest.mark.parametrize("limit", [3, 1000])
+@pytest.mark.parametrize("values", [CONVERTED, CONVERTED[::-1]], ids=["forward", "backward"])
+def test_converted_tags_have_the_same_series_on_both_paths(
+    kind: Any, limit: int, values: list[Any]
+) -> None:
+    telemetry = Telemetry()
+    counter = metrics.counter("m.counter", event=EVENT, cardinality_limit=limit)
+    counter = replace(counter, tags=(Tag("x", "x", kind),))
+    with_function = replace(counter, tag_values=lambda metadata: metadata)
+
+    with (
+        Aggregate([counter], telemetry=telemetry) as fast,
+        Aggregate([with_function], telemetry=telemetry) as slow,
+    ):
+        for value in values * 2:
+            telemetry.execute(EVENT, {}, {"x": value})
+
+    assert sum(int(count) for _, count in normal(fast)["m.counter"]) == 2 * len(values)
+    assert normal(fast) == normal(slow)
+    assert fast.skipped == slow.skipped
 
 
 @cache

@@ -3,13 +3,21 @@
 
 from __future__ import annotations
 
-from enum import IntEnum, StrEnum
+import gc
+import weakref
+from enum import Enum, IntEnum, StrEnum
 from typing import Any
 from uuid import UUID
 
 import pytest
 
-from heliograph.metrics.tag_values import MAX_TAG_LENGTH, InvalidTagError, as_text, convert_tag
+from heliograph.metrics.tag_values import (
+    MAX_TAG_LENGTH,
+    InvalidTagError,
+    as_text,
+    convert_tag,
+    key_component,
+)
 
 
 class Colour(StrEnum):
@@ -86,3 +94,30 @@ def test_strings_are_truncated_and_encodable(text: str) -> None:
     assert len(found) <= MAX_TAG_LENGTH
     assert found.encode()
     assert as_text(found) == found
+
+
+@pytest.mark.parametrize(
+    ("value", "kind", "expected"),
+    [
+        (Colour.RED, None, "red"),
+        (Level.HIGH, None, (int, 3)),
+        (Level.HIGH, "int", 3),
+        (Level.HIGH, "string", "3"),
+        ("", None, None),
+        ("", "string", None),
+    ],
+)
+def test_key_is_found_without_the_slow_path(value: Any, kind: Any, expected: Any) -> None:
+    assert key_component(value, kind) == expected
+
+
+def test_enums_that_are_created_at_runtime_do_not_accumulate() -> None:
+    references = []
+    for _ in range(300):
+        [member] = Enum("Temporary", {"MEMBER": "a"})
+        references.append(weakref.ref(type(member)))
+        key_component(member, None)
+
+    gc.collect()
+
+    assert references[0]() is None
