@@ -35,6 +35,7 @@ events:
     measurements: [weight, "crates?", "wage?", "duration?"]
     metadata: [row, "grade?", "picker?"]
   orchard.pruned: {brief: A row is pruned, measurements: [row], metadata: [row]}
+  orchard.weighed: {brief: A crate is weighed, measurements: [weight], metadata: [row]}
   orchard.opened: {brief: The orchard opens}
 spans:
   orchard.spray: {brief: A row is sprayed}
@@ -88,6 +89,16 @@ def test_only_measurement_may_be_omitted(orchard, emitted):
     orchard.PRUNED()
 
     assert emitted == [("orchard.pruned", {}, {})]
+
+
+def test_only_measurement_is_separated_from_the_metadata(orchard, emitted):
+    orchard.WEIGHED(row=4, weight=2.5)
+    orchard.WEIGHED(row=5)
+
+    assert emitted == [
+        ("orchard.weighed", {"weight": 2.5}, {"row": 4}),
+        ("orchard.weighed", {}, {"row": 5}),
+    ]
 
 
 def test_failing_handler_affects_neither_the_caller_nor_other_handlers(orchard, record, calls):
@@ -154,6 +165,15 @@ def test_reloaded_module_can_add_a_measurement(orchard, emitted):
     import_source(python.render(load_text(newer))).OPENED(weight=1.0)
 
     assert emitted[-1] == ("orchard.opened", {"weight": 1.0}, {})
+
+
+def test_reloaded_module_can_add_the_only_measurement_to_the_metadata(orchard, emitted):
+    newer = ORCHARD.replace("[weight], metadata: [row]", "[weight], metadata: [row, weight]")
+    orchard.WEIGHED(weight=1.0)
+
+    import_source(python.render(load_text(newer.replace("1.0.0", "1.1.0")))).WEIGHED(weight=2.0)
+
+    assert emitted[-1] == ("orchard.weighed", {"weight": 2.0}, {"weight": 2.0})
 
 
 def test_handle_without_a_module_names_the_fix_even_if_its_catalog_is_loaded():
