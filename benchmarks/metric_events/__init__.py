@@ -6,6 +6,9 @@ that is defined in code, it calls `heliograph.execute` instead. Each metric has 
 prometheus_client looks up its labels in every call, or once in advance, which is called a pre-bound
 child. The scrapes call each library's WSGI application with the headers that Prometheus sends.
 prometheus_client's `_created` series are disabled, because heliograph has none.
+
+The timed block is a span with a duration histogram. By default, it also records the span for
+tracing, which prometheus_client doesn't. With `signals=["metrics"]`, both do the same work.
 """
 
 from __future__ import annotations
@@ -14,13 +17,14 @@ import gzip
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
+from http import HTTPMethod
 from itertools import repeat
 from typing import Any
 
 import prometheus_client
 
 from benchmarks.harness import Baseline, Case, Effort, Row, Side, measure
-from heliograph import execute, metrics, otel, web
+from heliograph import Span, execute, metrics, otel, web
 from heliograph.catalog import load_text
 from heliograph.catalog.outputs import python
 
@@ -44,6 +48,8 @@ events:
   depot.called: {{brief: A call, metadata: [route, method], log: false}}
   depot.lagged: {{brief: A lag, measurements: [value], metadata: [route, method], log: false}}
   depot.waited: {{brief: A wait, measurements: [value], metadata: [route, method], log: false}}
+spans:
+  depot.job: {{brief: A job, metadata: [route, method]}}
 metrics:
   depot.calls: {{brief: Calls, instrument: counter, event: depot.called, tags: [route, method]}}
   depot.lag:
@@ -57,6 +63,14 @@ metrics:
     instrument: histogram
     event: depot.waited
     measurement: value
+    buckets: {BUCKETS}
+    tags: [route, method]
+  depot.job.duration:
+    brief: Duration of a job
+    instrument: histogram
+    event: depot.job
+    measurement: duration
+    unit: s
     buckets: {BUCKETS}
     tags: [route, method]
 """
@@ -99,7 +113,7 @@ def scrape(app: WsgiApplication) -> bytes:
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Measure the recording of each kind of metric, and then a scrape."""
+    """Measure the recording of each kind of metric, a scrape, and a timed block."""
     module: dict[str, Any] = {}
     exec(python.render(load_text(CATALOG)), module)
     called, lagged, waited = module["CALLED"], module["LAGGED"], module["WAITED"]
@@ -115,6 +129,7 @@ def rows(effort: Effort) -> Iterator[Row]:
 
     count = repeated(lambda: called(route="orders", method="GET"))
     count_with_labels = repeated(lambda: calls.labels("orders", "GET").inc())
+    get = HTTPMethod.GET
     cases = [
         Case(
             "increment a counter",
@@ -132,10 +147,22 @@ def rows(effort: Effort) -> Iterator[Row]:
             times=5000,
         ),
         Case(
+            "increment a counter with an enum as a tag",
+            repeated(lambda: called(route="orders", method=get)),
+            [Baseline(WITH_LABELS, repeated(lambda: calls.labels("orders", get).inc()), 1.1)],
+            times=5000,
+        ),
+        Case(
+            "increment a counter with an empty tag",
+            repeated(lambda: called(route="orders", method="")),
+            [Baseline(WITH_LABELS, repeated(lambda: calls.labels("orders", "").inc()), 1.1)],
+            times=5000,
+        ),
+        Case(
             "set a gauge",
             repeated(lambda: lagged(value=0.07, route="orders", method="GET")),
             [
-                Baseline(WITH_LABELS, repeated(lambda: lag.labels("orders", "GET").set(0.07)), 1.4),
+                Baseline(WITH_LABELS, repeated(lambda: lag.labels("orders", "GET").set(0.07)), 1.1),
                 Baseline(PRE_BOUND, repeated(lambda: bound_lag.set(0.07)), None),
             ],
             times=5000,
@@ -166,6 +193,35 @@ def rows(effort: Effort) -> Iterator[Row]:
             waited(value=0.07, route=f"/orders/{number}", method="GET")
             wait.labels(f"/orders/{number}", "GET").observe(0.07)
         yield from scrape_rows(web.wsgi(), prometheus_client.make_wsgi_app(), effort)
+    yield from timed_block_rows(module["JOB"], effort)
+
+
+def timed_block_rows(job: Span[Any, Any], effort: Effort) -> Iterator[Row]:
+    """Compare a catalog's span with prometheus_client's `time()`, with and without traces."""
+    duration = prometheus_client.Histogram(
+        "depot_job_duration_seconds", "Duration of a job", ["route", "method"], buckets=BUCKETS
+    )
+
+    def ours(times: int) -> None:
+        for _ in repeat(None, times):
+            with job(route="orders", method="GET"):
+                pass
+
+    def theirs(times: int) -> None:
+        for _ in repeat(None, times):
+            with duration.labels("orders", "GET").time():
+                pass
+
+    setups: list[tuple[str, dict[str, Any], float | None]] = [
+        ("time a block", {}, None),
+        ('time a block, `signals=["metrics"]`', {"signals": ["metrics"]}, 1.1),
+    ]
+    for name, options, goal in setups:
+        with otel.configure("none", **options):
+            case = Case(name, ours, [Baseline(WITH_LABELS, theirs, goal)], times=1000)
+            yield from measure(case, effort)
+            if b"\ndepot_job_duration_seconds_count{" not in gzip.decompress(scrape(web.wsgi())):
+                raise RuntimeError(f"{name}: the histogram is missing from the scrape")
 
 
 def scrape_rows(ours: WsgiApplication, theirs: WsgiApplication, effort: Effort) -> Iterator[Row]:

@@ -3,8 +3,11 @@
 
 Both clients run on the same event loop, and each has its own loopback TCP connection to the same
 simulated device in a separate process. pymodbus returns raw registers, whereas heliograph returns
-decoded values by name. By default, the device is the minimal server in `server` and the event loop
-is asyncio's. The rows marked "VirtualDevice" or "uvloop" use those instead.
+decoded values by name. The baseline "pymodbus with decoding" also converts and names the registers,
+so that it returns the same result.
+
+By default, the device is the minimal server in `server` and the event loop is asyncio's. The rows
+marked "VirtualDevice" or "uvloop" use those instead.
 
 The rows marked "with configure()" also record spans and metrics, with exporters that discard the
 data. Their second baseline wraps the raw call in the hand-written OpenTelemetry instrumentation of
@@ -98,6 +101,22 @@ class Clients:
     def block(self, count: int) -> Callable[[], Awaitable[object]]:
         """Return a function that reads `count` holding registers with pymodbus."""
         return lambda: self.raw.read_holding_registers(0, count=count, device_id=1)
+
+    def decoded(self, names: str | list[str]) -> Callable[[], Awaitable[object]]:
+        """Return a function that reads with pymodbus, and returns the same as `device.read`."""
+        client = self.raw
+        uint16 = client.DATATYPE.UINT16
+
+        async def read_one() -> object:
+            response = await client.read_holding_registers(0, count=1, device_id=1)
+            return client.convert_from_registers(response.registers, uint16)
+
+        async def read_many() -> object:
+            response = await client.read_holding_registers(0, count=len(names), device_id=1)
+            values: Any = client.convert_from_registers(response.registers, uint16)
+            return dict(zip(names, values, strict=True))
+
+        return read_one if isinstance(names, str) else read_many
 
     def close(self) -> None:
         self.raw.close()
@@ -248,8 +267,12 @@ def block_rows(
         for size, names in wanted.items()
     }
     for size, (threshold, _) in thresholds.items():
-        baseline = Baseline("raw pymodbus", clients.repeated(raw[size]), threshold)
-        case = Case(f"read {size}{name}", clients.repeated(ours[size]), [baseline], times=200)
+        decoded = clients.decoded(wanted[size])
+        baselines = [
+            Baseline("raw pymodbus", clients.repeated(raw[size]), threshold),
+            Baseline("pymodbus with decoding", clients.repeated(decoded), None),
+        ]
+        case = Case(f"read {size}{name}", clients.repeated(ours[size]), baselines, times=200)
         yield from measure(case, effort)
     with exporting():
         for size, (_, threshold) in thresholds.items():

@@ -18,6 +18,9 @@ The auto-instrumentation row times `otel.configure(auto_instrument=True)` from p
 and without five instrumentation packages whose libraries the script doesn't use. It runs the wheel
 in the development environment, which has those packages.
 
+The service that only serves metrics defines a counter, listens on loopback, increments the counter,
+and scrapes itself once. Its baseline does the same with prometheus_client.
+
 This benchmark requires Linux, because it reads the peak memory from /proc.
 """
 
@@ -32,6 +35,7 @@ import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from importlib.metadata import entry_points
+from importlib.resources import files
 from pathlib import Path
 from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
@@ -49,7 +53,7 @@ if TYPE_CHECKING:
     from heliograph.apps.collect import Batch
 
 TITLE = "Startup"
-DISTRIBUTIONS = ("opentelemetry-sdk",)
+DISTRIBUTIONS = ("opentelemetry-sdk", "prometheus_client")
 
 GOALS = {"no catalog": 1.25, "generated module": 1.3, "YAML file": 1.4}
 """The maximum ratio to the SDK's instructions, for each variant of the script."""
@@ -117,6 +121,31 @@ _SDK_SPAN = """
 ready = time.process_time_ns()
 with trace.get_tracer("probe").start_as_current_span("probe.order", attributes={"items": 1}):
     pass
+"""
+_METRICS_SERVICE = """
+import heliograph
+from heliograph import metrics, otel, web
+orders = metrics.counter("probe.orders", event="probe.ordered")
+otel.configure("none", service_name="probe", metrics=[orders], signals=["metrics"])
+port = web.serve(0).port
+heliograph.execute("probe.ordered", {})
+"""
+_PROMETHEUS_CLIENT_SERVICE = """
+import prometheus_client
+orders = prometheus_client.Counter("probe_orders", "Orders")
+server, _ = prometheus_client.start_http_server(0, "127.0.0.1")
+port = server.server_port
+orders.inc()
+"""
+# This uses a plain socket, because an HTTP client would add imports to the measurement.
+_FIRST_SCRAPE = r"""
+import socket
+with socket.socket() as connection:
+    connection.connect(("127.0.0.1", port))
+    connection.sendall(b"GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n")
+    response = connection.makefile("rb").read()
+ready = time.process_time_ns()
+assert b"\nprobe_orders_total" in response, response
 """
 _OURS = _HELIOGRAPH.format(auto_instrument=False)
 _SDK = _SDK_TRACES + _SDK_METRICS_AND_LOGS + _SDK_SPAN
@@ -275,6 +304,31 @@ def _total_time_rows(costs: Mapping[str, list[Cost]], suffix: str = "") -> Itera
             yield compared(case, total[variant], _TRACES_ONLY, total["SDK traces"], None)
 
 
+def metrics_service_rows(python: str, effort: Effort) -> Iterator[Row]:
+    """Compare a service that only serves metrics with prometheus_client, up to its first scrape."""
+    with tempfile.TemporaryDirectory() as directory:
+        # The wheel's environment lacks prometheus_client, which has no dependencies.
+        packages = Path(directory, "packages")
+        packages.mkdir()
+        (packages / "prometheus_client").symlink_to(str(files("prometheus_client")))
+        scripts = {
+            "ours": Script(python, _METRICS_SERVICE + _FIRST_SCRAPE),
+            "theirs": Script(
+                python, _PROMETHEUS_CLIENT_SERVICE + _FIRST_SCRAPE, {"PYTHONPATH": str(packages)}
+            ),
+        }
+        costs = _run_rounds(Runner("none", Path(directory)), scripts, effort)
+    service = "a service that only serves metrics"
+    baseline = "prometheus_client"
+    ready = {name: [cost.ready_ns for cost in rounds] for name, rounds in costs.items()}
+    case = f"CPU time until the first scrape of {service}"
+    yield compared(case, ready["ours"], baseline, ready["theirs"], None)
+    our_mib = median(cost.memory_mib for cost in costs["ours"])
+    their_mib = median(cost.memory_mib for cost in costs["theirs"])
+    case = f"peak resident memory of {service}"
+    yield Row(case, our_mib, baseline, their_mib, our_mib / their_mib, None, "MiB")
+
+
 def _this_python_rows(runner: Runner, wheel: Path, effort: Effort) -> Iterator[Row]:
     python = install_in_environment(wheel, sys.executable)
     yield from instruction_rows(runner, python)
@@ -297,6 +351,7 @@ def _this_python_rows(runner: Runner, wheel: Path, effort: Effort) -> Iterator[R
     memory_mib = round(median(cost.memory_mib for cost in costs["no catalog"]), 1)
     case = "peak resident memory of a script that exports one span, no catalog"
     yield Row(case, memory_mib, None, None, None, None, "MiB")
+    yield from metrics_service_rows(python, effort)
 
 
 def _install_for_newest_python(wheel: Path) -> tuple[str, str] | None:

@@ -144,6 +144,17 @@ def test_missing_tool_is_reported_as_unchecked(
     assert [row["threshold"] for row in part["rows"]] == [1.25, 1.3, 1.4]
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+def test_startup_of_a_metrics_service_is_compared_with_prometheus_client() -> None:
+    time, memory = startup.metrics_service_rows(sys.executable, harness.Effort(rounds=1))
+
+    assert (time.unit, memory.unit) == (None, "MiB")
+    for row in time, memory:
+        assert row.baseline == "prometheus_client"
+        assert row.ratio is not None
+        assert row.ratio > 0
+
+
 class TestHarness:
     @pytest.mark.parametrize("rounds", range(3, 32))
     def test_ratio_is_the_quotient_of_the_results_and_within_the_iqr(self, rounds: int) -> None:

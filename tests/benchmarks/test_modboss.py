@@ -15,6 +15,8 @@ pytestmark = pytest.mark.slow
 THRESHOLDS = {
     ("read 1 mapping", "raw pymodbus", 1.30),
     ("read 50 mappings", "raw pymodbus", 1.30),
+    ("read 1 mapping", "pymodbus with decoding", None),
+    ("read 50 mappings", "pymodbus with decoding", None),
     ("read 1 mapping with configure()", "raw pymodbus", 2.40),
     ("read 50 mappings with configure()", "raw pymodbus", 2.40),
     ("CPU time that configure() adds to a read at 1% sampling", "the same without sampling", 0.65),

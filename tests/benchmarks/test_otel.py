@@ -75,5 +75,13 @@ def test_metrics_are_compared_with_both_forms_of_prometheus_client():
     goals = {(row["case"], row["baseline"]): row["threshold"] for row in rows}
     assert goals["increment a counter", "prometheus_client, labels()"] == 1.1
     assert goals["increment a counter", "prometheus_client, pre-bound child"] is None
+    for case in (
+        "increment a counter with an enum as a tag",
+        "increment a counter with an empty tag",
+        "set a gauge",
+        'time a block, `signals=["metrics"]`',
+    ):
+        assert goals[case, "prometheus_client, labels()"] == 1.1
+    assert goals["time a block", "prometheus_client, labels()"] is None
     assert goals["increment a counter in 8 threads", "prometheus_client, labels()"] == 1.5
     assert goals["scrape 1,000 histogram series: bytes sent", "prometheus_client"] == 1.3
