@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 from heliograph import metrics
 from heliograph.metrics.shared import export_stream
 from heliograph.metrics.shared.export_stream import ExportStream
+from heliograph.testing import frozen_clock
 from tests.metrics.support import ORDER_COUNTER, ORDER_EVENT, TIME_HISTOGRAM, FakeWorker
 
 INSTANCE_ID = "service.instance.id"
@@ -328,3 +329,38 @@ def test_old_stream_that_is_still_exported_gets_its_last_export(directory):
     new.emit(1)
 
     assert new.export().orders == 2
+
+
+@pytest.mark.parametrize(("age_s", "expected"), [(60, 3), (7200, 1)])
+def test_first_export_omits_the_history_of_a_service_that_was_only_scraped(
+    directory, age_s, expected
+):
+    scraped = FakeWorker(directory)
+    scraped.emit(1, 1)
+    scraped.kill()
+    os.utime(directory / "stream.json", (0, time.time() - age_s))
+
+    assert Release(directory, "1").serve_and_stop(1).orders == expected
+
+
+@pytest.mark.parametrize(
+    "definition",
+    [ORDER_COUNTER, metrics.sum("shop.stock", event=ORDER_EVENT, measurement="m", monotonic=False)],
+)
+def test_series_created_during_a_collection_has_one_start_time_in_all_workers(
+    directory, definition
+):
+    with frozen_clock() as clock:
+        leader = FakeWorker(directory, definition)
+        recorder = FakeWorker(directory, definition)
+        collection_time = clock.time_ns()
+        clock.advance(1)
+        recorder.emit(1)
+
+        [early] = leader.aggregate.collect(now=collection_time)
+        clock.advance(1)
+        [from_leader] = leader.aggregate.collect()
+        [from_recorder] = recorder.aggregate.collect()
+
+    assert early.points[0].start_time == collection_time
+    assert from_leader.points[0].start_time == from_recorder.points[0].start_time

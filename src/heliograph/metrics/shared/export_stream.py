@@ -10,7 +10,8 @@ outlive their resource, so the directory records a stream: a resource, and the b
     that is killed in between loses one export, but no event is counted twice.
 *   Without a record, as after 0.10.0, any of the totals may have been exported. Nothing more is
     exported until the leader has started a stream. The same goes for another resource's stream that
-    hasn't been exported lately, because a backend that has forgotten it would count it again.
+    hasn't been exported lately, because a backend that has forgotten it would count it again, and
+    for old totals that have never been exported, because they would look like a burst of events.
 
 The stream is only changed or exported under the export lock (`Workers.take_turn`).
 """
@@ -134,7 +135,8 @@ class ExportStream:
         except (FileNotFoundError, ValueError, TypeError):
             return None
         is_expired = time.time() - self._file.stat().st_mtime > _MAX_STREAM_IDLE_S
-        return None if is_expired and not self._is_own(self._record) else self._record
+        is_resumed = self._record.resource is not None and self._is_own(self._record)
+        return None if is_expired and not is_resumed else self._record
 
     def _write(self, record: _Record) -> _Record | None:
         """Store a record. Return it as other workers will read it, or None if that fails."""
