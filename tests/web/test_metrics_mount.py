@@ -77,6 +77,15 @@ def test_fastapi_mount_does_not_serve_the_metrics_at_other_paths(path: str) -> N
     assert call_asgi(app, http_scope(path))[0] == 404
 
 
+@pytest.mark.security
+@pytest.mark.parametrize(("path", "status"), [("/metrics", 200), ("/", 404), ("/other", 404)])
+def test_host_only_serves_the_metrics_at_their_path(path: str, status: int) -> None:
+    app = FastAPI()
+    app.host("ops.example", web.asgi())
+
+    assert call_asgi(app, http_scope(path, headers=[(b"host", b"ops.example")]))[0] == status
+
+
 def test_litestar_mount_serves_the_metrics_without_a_redirect() -> None:
     scope = http_scope("/", raw_path=b"/metrics")
 

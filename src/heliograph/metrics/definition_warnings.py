@@ -41,8 +41,8 @@ class DefinitionWarnings:
                 )
             elif is_required and (name, MISSING) in skipped and not table.has_measured(aggregator):
                 problem = (
-                    f"has recorded nothing, because no event has had the measurement {key!r} so "
-                    "far. Pass measurement= with a key of the event's measurements"
+                    "has recorded nothing in this process, because no event has had the "
+                    f"measurement {key!r}. Pass measurement= with a key of the event's measurements"
                 )
             else:
                 continue
