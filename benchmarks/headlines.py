@@ -42,7 +42,16 @@ HEADLINES = (
     ),
     Headline("Increment a counter", "increment a counter", _WITH_LABELS, in_readme=True),
     Headline("The same, in 8 threads", "increment a counter in 8 threads", _WITH_LABELS),
+    Headline(
+        "Increment a counter with an enum as a tag",
+        "increment a counter with an enum as a tag",
+        _WITH_LABELS,
+    ),
     Headline("Set a gauge", "set a gauge", _WITH_LABELS),
+    Headline("Time a block, which also records a span", "time a block", _WITH_LABELS),
+    Headline(
+        'The same, with `signals=["metrics"]`', 'time a block, `signals=["metrics"]`', _WITH_LABELS
+    ),
     *_span_rows(
         "Export a span and its histogram", f"{_SPAN}, configure()", _SDK_HISTOGRAM, in_readme=True
     ),
@@ -83,11 +92,17 @@ HEADLINES = (
     ),
     Headline("The same, with a YAML catalog", f"{_SCRIPT}, YAML file", _THREE_SIGNALS),
     Headline(
+        "CPU time to start and serve one scrape",
+        "CPU time until the first scrape of a service that only serves metrics",
+        "prometheus_client",
+    ),
+    Headline(
         "Scrape 8 workers with 2,000 series each",
         "scrape 8 busy workers with 2,000 series each",
         "prometheus_client, multiprocess mode",
     ),
     Headline("Modbus TCP read, without telemetry", "read 1 mapping", "raw pymodbus"),
+    Headline("The same, if pymodbus also decodes", "read 1 mapping", "pymodbus with decoding"),
     Headline(
         "Modbus TCP read, with spans and metrics",
         "read 1 mapping with configure()",
