@@ -107,6 +107,13 @@ REQUIRED_DATA = {
         "samples/multiprocess-metrics.tar.gz",
         "samples/page-database.tar.gz",
     ],
+    "e76ba8d7": [
+        "samples/disk-buffer.tar.gz",
+        "samples/gateway-buffer.tar.gz",
+        "samples/gateway-state.tar.gz",
+        "samples/multiprocess-metrics.tar.gz",
+        "samples/page-database.tar.gz",
+    ],
 }
 
 
