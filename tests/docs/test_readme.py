@@ -71,8 +71,9 @@ def test_each_ratio_is_the_quotient_of_the_times_in_its_row() -> None:
     for row in rows:
         case, ours, _baseline, theirs, ratio = row.split("|")
         quotient = parse_nanoseconds(ours) / parse_nanoseconds(theirs)
-        # Each of the three figures is rounded to three significant digits.
-        assert float(ratio.strip(" *")) == pytest.approx(quotient, rel=0.015), case
+        # The times are rounded to three significant digits, and the ratio to two.
+        lowest, highest = (float(f"{quotient * error:.2g}") for error in (0.99, 1.01))
+        assert lowest <= float(ratio.strip(" *")) <= highest, case
 
 
 def parse_nanoseconds(cell: str) -> float:
