@@ -214,9 +214,7 @@ def test_replaced_metrics_have_the_series_of_prometheus_client(tmp_path):
     ],
 )
 def test_comparison_lists_the_series_that_have_disappeared(tmp_path, old, new, missing):
-    program = FILES["checkout.py"].replace(
-        "metrics=METRICS", "metrics=METRICS, auto_instrument=True"
-    )
+    program = FILES["checkout.py"]
     replaced = REPLACED.format(metrics=", ".join(re.findall(r"(?m)^    # (\w+\(.*\))$", program)))
     before = run_script(replaced.replace("disable_created_metrics()", "").replace(old, new))
     after = run_script(f"import prometheus_client\n{program}{PRINT_SCRAPE}", cwd=tmp_path)
