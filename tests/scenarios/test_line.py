@@ -34,6 +34,12 @@ GATEWAY_SCENARIOS = {
     "operator changes a value next to a dead unit": Scenario(
         Step("write", unit=6), Step("switch_off", wait=8, units=[6]), Step("overrule")
     ),
+    "converter rejects a dead unit's safe value during a power cut": Scenario(
+        Step("write", unit=6),
+        Step("switch_off", wait=0.5, units=[2, 3, 4, 5, 6]),
+        Step("power_cut", seconds=130),
+        Step("power_cut", wait=8, unit=3, seconds=20, exception=10),
+    ),
 }
 
 

@@ -6,8 +6,16 @@ import time
 from contextlib import asynccontextmanager, suppress
 
 import pytest
+from pymodbus.client import AsyncModbusTcpClient
 
-from heliograph.modboss import DeviceError, GatewayPathError, Link, Schema, transport_from_url
+from heliograph.modboss import (
+    DeviceError,
+    GatewayPathError,
+    Link,
+    ReplyTimeoutError,
+    Schema,
+    transport_from_url,
+)
 from heliograph.modboss.links.restarts import Restart, RestartDetector
 from heliograph.modboss.virtual import Reset, VirtualDevice, VirtualServer
 from tests.support.shared_line import PATH_UNAVAILABLE, TARGET_FAILED, SharedLine
@@ -81,6 +89,35 @@ async def test_exception_10_for_a_probe_does_not_end_an_outage():
         line.dead.clear()
         await read(link, *UNITS)
         assert restarted_units(link, since_ns) == {2}
+
+
+@pytest.mark.parametrize("client", ["built-in", "pymodbus"])
+@pytest.mark.parametrize("exception", [PATH_UNAVAILABLE, TARGET_FAILED])
+@virtual_time
+async def test_gateway_exception_for_an_overdue_write_does_not_end_an_outage(client, exception):
+    line = SharedLine()
+    async with line.serve("tcp") as url:
+        transport = transport_from_url(url)
+        if client == "pymodbus":
+            transport = AsyncModbusTcpClient(transport.host, port=transport.port, retries=0)
+            await transport.connect()
+        async with Link(transport) as link:
+            await read(link, *UNITS)
+            since_ns = time.monotonic_ns()
+            line.dead.add(2)
+            # One write is lost, and two fail on their probes, which makes the next one overdue.
+            for _ in range(3):
+                with pytest.raises(ReplyTimeoutError):
+                    await link.unit(2).write("holding_register", 0, [1])
+            line.converter_timeout_s = 1
+            line.converter_exception = exception
+            with pytest.raises(DeviceError) as caught:
+                await link.unit(2).write("holding_register", 0, [2])
+            assert line.requests[-1].is_write
+            assert caught.value.doubt, "the exception may belong to the first write"
+            assert link.detect_restart(2, since_ns) is Restart.UNDECIDED
+        if client == "pymodbus":
+            transport.close()
 
 
 @virtual_time

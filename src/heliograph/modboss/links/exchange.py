@@ -52,6 +52,7 @@ _MAX_BYTES_SHOWN: Final = 16
 _MAX_BUFFERED_BYTES: Final = 4096
 _MAX_TRANSACTION_ID: Final = 65000
 _NO_ADDRESS: Final = -1
+_GATEWAY_PATH_UNAVAILABLE: Final = b"\x0a"  # exception code 10
 _GATEWAY_TARGET_FAILED: Final = b"\x0b"  # exception code 11
 
 UNCONFIRMED_WRITE: Final = (
@@ -330,7 +331,8 @@ class Exchange(asyncio.Protocol, asyncio.DatagramProtocol):
                 # The write was sent although its probes had failed. Its own response may follow.
                 self._unconfirmed_since = self._late.unconfirmed_since.get(unit, self._sent_at)
                 self._late.record_unsolicited(unit, signature_of(pdu))
-                self._doubted_request = self.requests
+                if pdu[1:] != _GATEWAY_PATH_UNAVAILABLE:  # which doesn't come from the unit
+                    self._doubted_request = self.requests
                 self._unmatched_bytes = b""
                 return
             else:
