@@ -107,7 +107,7 @@ REQUIRED_DATA = {
         "samples/multiprocess-metrics.tar.gz",
         "samples/page-database.tar.gz",
     ],
-    "e76ba8d7": [
+    "5f492606": [
         "samples/disk-buffer.tar.gz",
         "samples/gateway-buffer.tar.gz",
         "samples/gateway-state.tar.gz",
