@@ -51,7 +51,7 @@ class Messenger:
         """Keep joining a peer, so that the connection is restored after the peer restarts."""
         while True:
             with suppress(JoinError):
-                await self._node.join(name, address, deadline=2.0)
+                await self._node.join(name, address, timeout=2.0)
             await asyncio.sleep(1.0)
 
     async def send(self, to: str) -> None:

@@ -21,7 +21,8 @@ from statistics import median
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.harness import Baseline, Case, Row, Side, measure, run
-from heliograph.partisan.wire import Atom, decode, decode_forward, encode, encode_forward
+from heliograph.erlang.encode import encode_forward
+from heliograph.partisan.wire import Atom, decode, decode_forward, encode
 
 if TYPE_CHECKING:
     from types import ModuleType

@@ -51,7 +51,7 @@ async def child(name: str) -> None:
             command = json.loads(line)
             match command["do"]:
                 case "join":
-                    await node.join(command["name"], command["address"], deadline=TIMEOUT_S)
+                    await node.join(command["name"], command["address"], timeout=TIMEOUT_S)
                     report({"joined": command["name"]})
                 case "broadcast":
                     sent = time.monotonic_ns()

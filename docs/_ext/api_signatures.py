@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Prepare signatures for autodoc: readable defaults, and no former names or internals."""
+"""Prepare signatures for autodoc: readable defaults, and no internals."""
 
 from __future__ import annotations
 
@@ -12,16 +12,9 @@ from typing import Any, get_type_hints
 from sphinx.application import Sphinx
 from sphinx.pycode import ModuleAnalyzer
 
-from heliograph._util.aliases import REQUIRED, Alias
-
-# Released parameters and attributes that only the compatibility page lists, by function or class.
+# Internal parameters and attributes, by function or class.
 UNLISTED = {
     "Aggregate": {"workers"},
-    "Node": {"busy_poll"},
-    "Node.call": {"deadline"},
-    "Node.join": {"deadline"},
-    "Node.request": {"deadline"},
-    "Node.sync_join": {"deadline"},
     "Receiver": {"intake"},
     "SimulatedNode": {"core", "judged"},
     "awrite": {"origin"},
@@ -38,7 +31,7 @@ class SourceText(str):
 
 
 def simplify_signature(_app: Sphinx, value: Any, _is_bound: bool) -> None:
-    """Remove former names and private parameters, and replace unreadable defaults."""
+    """Remove private parameters, and replace unreadable defaults."""
     function = getattr(value, "__func__", value)
     if not inspect.isfunction(function):
         if type(value).__module__.startswith("heliograph") and not inspect.isclass(value):
@@ -49,7 +42,7 @@ def simplify_signature(_app: Sphinx, value: Any, _is_bound: bool) -> None:
     signature = inspect.signature(function)
     parameters = []
     for index, (name, parameter) in enumerate(signature.parameters.items()):
-        if isinstance(parameter.default, Alias) or (index > 0 and name.startswith("_")):
+        if index > 0 and name.startswith("_"):
             continue
         if name in find_unlisted(function):
             continue
@@ -90,7 +83,7 @@ def is_duration(parameter: Parameter) -> bool:
 def readable_default(parameter: Parameter) -> object:
     """Return the default to display: a literal, a `timedelta` or an ellipsis."""
     default = parameter.default
-    if default is REQUIRED or default is Parameter.empty:
+    if default is Parameter.empty:
         return Parameter.empty
     if is_duration(parameter) and isinstance(default, int | float):
         seconds = default if parameter.annotation == "Seconds" else default / 1e9

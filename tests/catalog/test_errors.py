@@ -7,19 +7,23 @@ import pickle
 
 import pytest
 
-from heliograph._util.files.problems import StopReadingError, did_you_mean, shorten
+from heliograph._util.files.problems import (
+    FileProblem,
+    FileProblems,
+    StopReadingError,
+    did_you_mean,
+    shorten,
+)
 from heliograph.catalog import (
     CatalogError,
     ConfigError,
     ConformanceError,
-    Fault,
     LocatedError,
     PatternError,
     UnknownCatalogError,
     Violation,
     Where,
 )
-from heliograph.catalog.errors import Faults
 
 WHERE = Where("shop.yaml", 3, 5, "events.shop.order")
 
@@ -27,23 +31,26 @@ WHERE = Where("shop.yaml", 3, 5, "events.shop.order")
 @pytest.mark.parametrize(
     ("fault", "text"),
     [
-        (Fault("broken", WHERE, "fix it"), "shop.yaml:3:5: broken in events.shop.order; fix it"),
-        (Fault("broken", Where("shop.yaml", 1, 1, "")), "shop.yaml:1:1: broken"),
-        (Fault("broken", fix="fix it"), "broken; fix it"),
+        (
+            FileProblem("broken", WHERE, "fix it"),
+            "shop.yaml:3:5: broken in events.shop.order; fix it",
+        ),
+        (FileProblem("broken", Where("shop.yaml", 1, 1, "")), "shop.yaml:1:1: broken"),
+        (FileProblem("broken", fix="fix it"), "broken; fix it"),
     ],
 )
-def test_problem_is_formatted_as_one_line(fault: Fault, text: str) -> None:
+def test_problem_is_formatted_as_one_line(fault: FileProblem, text: str) -> None:
     assert str(fault) == text
 
 
 def test_problem_without_a_file_has_no_location() -> None:
-    fault = Fault("broken")
+    fault = FileProblem("broken")
 
     assert (fault.file, fault.line, fault.column, fault.path) == (None, None, None, "")
 
 
 def test_located_error_has_one_line_per_problem() -> None:
-    error = LocatedError([Fault("a"), Fault("b")])
+    error = LocatedError([FileProblem("a"), FileProblem("b")])
 
     assert str(error) == "a\nb"
 
@@ -65,7 +72,7 @@ def test_errors_derive_from_builtin_exceptions(error: Exception, bases: tuple[ty
 @pytest.mark.parametrize(
     "error",
     [
-        UnknownCatalogError([Fault("broken", WHERE)]),
+        UnknownCatalogError([FileProblem("broken", WHERE)]),
         PatternError("a.*", "did you mean 'b'?"),
         ConformanceError("a", [Violation("a", "metadata.b", "missing")]),
     ],
@@ -114,7 +121,7 @@ def test_long_text_is_truncated() -> None:
 
 
 def test_duplicate_problem_is_reported_once() -> None:
-    faults = Faults()
+    faults = FileProblems()
 
     faults.add("broken", WHERE)
     faults.add("broken", WHERE)
@@ -123,8 +130,8 @@ def test_duplicate_problem_is_reported_once() -> None:
 
 
 def test_problems_are_truncated_at_the_limit() -> None:
-    faults = Faults()
-    for number in range(Faults.LIMIT - 1):
+    faults = FileProblems()
+    for number in range(FileProblems.LIMIT - 1):
         faults.add(str(number), WHERE)
 
     with pytest.raises(StopReadingError):

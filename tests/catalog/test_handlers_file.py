@@ -14,11 +14,11 @@ import pytest
 
 import heliograph
 from heliograph import Telemetry
+from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.scalar_shapes import Text
 from heliograph._util.files.shapes import Key, Record, check_file
 from heliograph._util.files.yaml_tree import parse, plain
 from heliograph.catalog import Catalog, ConfigError, attach_from_config, load_text
-from heliograph.catalog.errors import Faults
 from heliograph.catalog.handlers_file import HANDLERS, plan_handlers
 
 SHOP = """\
@@ -129,7 +129,7 @@ def test_handlers_can_be_a_section_of_a_larger_file(tmp_path: Path, telemetry: T
     whole = Record("whole", "A larger file", (*HANDLERS.keys, Key("more", Text(), "More")))
     path = tmp_path / "larger.yaml"
     path.write_text(GOOD + "more: of it\n", encoding="utf-8")
-    faults = Faults()
+    faults = FileProblems()
     entry = check_file(path, whole, faults)
     assert entry is not None
 
@@ -375,7 +375,7 @@ def test_unreadable_file_is_reported(tmp_path: Path, telemetry: Telemetry) -> No
 def test_number_of_reported_errors_is_bounded(tmp_path: Path, telemetry: Telemetry) -> None:
     text = "handlers:\n" + "- 3\n" * 1000
 
-    assert len(error_lines(write(tmp_path, text), telemetry)) == Faults.LIMIT + 1
+    assert len(error_lines(write(tmp_path, text), telemetry)) == FileProblems.LIMIT + 1
 
 
 THREE = """\
@@ -432,7 +432,7 @@ def test_keyboard_interrupt_leaves_nothing_attached(
 
 def test_format_has_a_json_schema_and_a_description(tmp_path: Path) -> None:
     schema = HANDLERS.schema()
-    tree = parse(GOOD.encode(), "handlers.yaml", Faults())
+    tree = parse(GOOD.encode(), "handlers.yaml", FileProblems())
     assert tree is not None
 
     jsonschema.Draft202012Validator.check_schema(schema)

@@ -17,10 +17,10 @@ from heliograph.catalog.redaction import (
     is_secret_field,
     redact_printed_fields,
     redact_text,
-    redact_url,
     redacted_urls,
 )
 from heliograph.catalog.sensitive_names import sensitive_log_fields
+from heliograph.catalog.url_redaction import redact_url
 
 SECRET_NAMES = """
     password1 new_password2 password_confirmation PGPASSWORD DB_PASS csrfmiddlewaretoken

@@ -109,9 +109,5 @@ def test_unknown_command_has_no_completions(workdir, words):
     assert complete(*words) == []
 
 
-def test_conflict_with_a_former_option_name_does_not_prevent_completion(workdir):
-    assert complete("search", "--folder", "a", "--directory", "b", "--li") == ["--limit"]
-
-
 def test_catalog_option_of_collect_is_completed(workdir):
     assert "modboss" in complete("collect", "--catalog", "modb")

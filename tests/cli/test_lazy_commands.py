@@ -9,9 +9,9 @@ import click
 import pytest
 from click.testing import CliRunner
 
-from heliograph._util.files.problems import Where
+from heliograph._util.files.problems import FileProblem, Where
 from heliograph._util.import_errors import install_hint
-from heliograph.catalog.errors import CatalogError, Fault
+from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.project_settings import ProjectError
 from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
 from heliograph.cli.root import RootGroup
@@ -52,7 +52,12 @@ GroupFactory = Callable[[BaseException | None], RootGroup]
     [
         (None, 0, ""),
         (
-            CatalogError([Fault("bad", Where("a.yaml", 3, 7, "events"), "fix it"), Fault("worse")]),
+            CatalogError(
+                [
+                    FileProblem("bad", Where("a.yaml", 3, 7, "events"), "fix it"),
+                    FileProblem("worse"),
+                ]
+            ),
             3,
             "heliograph: a.yaml:3:7: bad in events; fix it\nheliograph: worse\n",
         ),

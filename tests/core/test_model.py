@@ -19,7 +19,8 @@ from hypothesis.stateful import (
     rule,
 )
 
-from heliograph import HandlerExistsError, HandlerNotFoundError, Telemetry, spans
+from heliograph import HandlerExistsError, HandlerNotFoundError, Telemetry
+from heliograph._core import spans
 
 SECOND = 1_000_000_000
 NAMES = ["a", "a.b", "a.b.c", "b"]

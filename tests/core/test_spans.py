@@ -15,7 +15,8 @@ import click
 import pytest
 import trio
 
-from heliograph import EventNameError, Telemetry, spans
+from heliograph import EventNameError, Telemetry
+from heliograph._core import spans
 from heliograph.testing import FrozenClock
 from tests.support.threads import run_concurrently
 

@@ -11,15 +11,14 @@ from pathlib import Path
 import pytest
 
 import heliograph
-from heliograph._util.aliases import Alias
 from tests.docs.api_entries import API_PAGES, list_entries, resolve_entry
 
 ENTRIES = list_entries(*API_PAGES)
 
-# The modules that most users import from, and their released names that new code doesn't need.
+# The modules that most users import from, and their exports that the reference omits.
 UNLISTED = {
     "heliograph": set(),
-    "heliograph.catalog": {"format_reference", "json_schema"},
+    "heliograph.catalog": {"format_reference"},
     "heliograph.handlers": set(),
     "heliograph.metrics": set(),
     "heliograph.modboss": {"DEFAULT_RETRY", "Transport"},
@@ -77,7 +76,7 @@ def test_every_exception_of_a_documented_module_is_listed():
 def test_configure_documents_its_arguments_in_signature_order():
     configure = resolve_entry("heliograph.otel.configure")
     parameters = inspect.signature(configure).parameters
-    current = [name for name in parameters if not isinstance(parameters[name].default, Alias)]
+    current = list(parameters)
 
     documented = re.findall(r"(?m)^ {4}([a-z_]+): ", inspect.getdoc(configure))
 

@@ -12,23 +12,11 @@ from time import process_time
 import pytest
 
 from heliograph.erlang.decode import _ATOM_CACHE, decode_next
+from heliograph.erlang.encode import encode_forward
+from heliograph.erlang.limits import Limits
+from heliograph.erlang.terms import BitString, Fun, ImproperList, Pid, Port, Reference
 from heliograph.partisan.errors import DecodeError, RemoteError
-from heliograph.partisan.wire import (
-    Atom,
-    BitString,
-    Fun,
-    ImproperList,
-    Limits,
-    Pid,
-    Port,
-    Reference,
-    Term,
-    TermMap,
-    decode,
-    decode_forward,
-    encode,
-    encode_forward,
-)
+from heliograph.partisan.wire import Atom, Term, TermMap, decode, decode_forward, encode
 
 NODE = b"d\x00\x03n@h"
 FUN_BODY = b"\x01" + bytes(16) + pack(">II", 7, 1) + b"d\x00\x01m" + b"a\x07" + b"a\x09"

@@ -11,24 +11,11 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from heliograph.erlang.encode import _ATOM_CACHE, _FORWARD_PREFIX_CACHE
+from heliograph.erlang.encode import _ATOM_CACHE, _FORWARD_PREFIX_CACHE, encode_forward
+from heliograph.erlang.frames import frame
+from heliograph.erlang.terms import BitString, Export, Fun, ImproperList, Pid, Port, Reference
 from heliograph.partisan.errors import EncodeError, LocalError
-from heliograph.partisan.wire import (
-    Atom,
-    BitString,
-    Export,
-    Fun,
-    ImproperList,
-    Pid,
-    Port,
-    Reference,
-    Term,
-    TermMap,
-    decode,
-    encode,
-    encode_forward,
-    frame,
-)
+from heliograph.partisan.wire import Atom, Term, TermMap, decode, encode
 
 NODE = Atom("n@h")
 

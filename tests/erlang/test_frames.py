@@ -8,8 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from heliograph.erlang.frames import FRAME_LIMIT, frame
 from heliograph.partisan.errors import FrameError
-from heliograph.partisan.wire import FRAME_LIMIT, FrameReader, frame
+from heliograph.partisan.wire import FrameReader
 
 
 @pytest.mark.medium

@@ -7,21 +7,9 @@ import random
 import pytest
 from hypothesis import given
 
-from heliograph.partisan.wire import (
-    Atom,
-    BitString,
-    Export,
-    Fun,
-    ImproperList,
-    Pid,
-    Port,
-    Reference,
-    Term,
-    TermMap,
-    compare,
-    exact,
-    order_key,
-)
+from heliograph.erlang.order import compare
+from heliograph.erlang.terms import BitString, Export, Fun, ImproperList, Pid, Port, Reference
+from heliograph.partisan.wire import Atom, Term, TermMap, exact, order_key
 from tests.erlang.strategies import terms
 
 NODE = Atom("n@h")

@@ -5,21 +5,20 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
+from heliograph.erlang.encode import encode_forward
+from heliograph.erlang.limits import Limits
+from heliograph.erlang.terms import BitString, same
 from heliograph.erlang.text import format_term, parse_term
 from heliograph.partisan.errors import DecodeError
 from heliograph.partisan.wire import (
     Atom,
-    BitString,
-    Limits,
     Term,
     TermMap,
     decode,
     decode_forward,
     encode,
-    encode_forward,
     exact,
     messages,
-    same,
 )
 from tests.erlang.strategies import atoms, leaves, terms
 

@@ -7,18 +7,8 @@ from typing import Any
 
 import pytest
 
-from heliograph.erlang.terms import term_map
-from heliograph.partisan.wire import (
-    Atom,
-    BitString,
-    Export,
-    ImproperList,
-    Pid,
-    Term,
-    TermMap,
-    exact,
-    same,
-)
+from heliograph.erlang.terms import BitString, Export, ImproperList, Pid, same, term_map
+from heliograph.partisan.wire import Atom, Term, TermMap, exact
 
 
 class Level(enum.IntEnum):

@@ -6,21 +6,10 @@ import pickle
 
 import pytest
 
+from heliograph.erlang.terms import BitString, Export, Fun, ImproperList, Pid, Port, Reference, same
 from heliograph.erlang.text import format_term, parse_term
 from heliograph.partisan.errors import LocalError, TermSyntaxError
-from heliograph.partisan.wire import (
-    Atom,
-    BitString,
-    Export,
-    Fun,
-    ImproperList,
-    Pid,
-    Port,
-    Reference,
-    Term,
-    TermMap,
-    same,
-)
+from heliograph.partisan.wire import Atom, Term, TermMap
 
 NODE = Atom("n@h")
 

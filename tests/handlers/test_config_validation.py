@@ -12,9 +12,9 @@ from unittest.mock import Mock
 import pytest
 
 from heliograph import Telemetry
+from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.shapes import check_file
 from heliograph.catalog import ConfigError, attach_from_config
-from heliograph.catalog.errors import Faults
 from heliograph.catalog.handlers_file import HANDLERS, plan_handlers
 
 FILE = """\
@@ -100,7 +100,7 @@ def test_temporary_problem_is_detected_early_and_logged_at_attach(
     file: Path, telemetry: Telemetry, custom_module: ModuleType, caplog: pytest.LogCaptureFixture
 ) -> None:
     file.write_text(FILE.format(handler="own_handlers:handler", config="away"))
-    faults = Faults()
+    faults = FileProblems()
     section = check_file(file, HANDLERS, faults)
     assert section is not None
     planned = plan_handlers(section, file.parent, faults)

@@ -23,6 +23,7 @@ import random
 from collections.abc import Iterable, Sequence
 from typing import Any
 
+from heliograph.erlang.terms import same
 from heliograph.erlang.text import format_term
 from heliograph.partisan.protocol import MEMBERSHIP, MembershipState, NodeCore, inputs
 from heliograph.partisan.protocol.effects import (
@@ -37,12 +38,7 @@ from heliograph.partisan.protocol.effects import (
     Write,
 )
 from heliograph.partisan.protocol.heliograph_marks import new_identity
-from heliograph.partisan.wire import (
-    Atom,
-    Term,
-    exact,
-    same,
-)
+from heliograph.partisan.wire import Atom, Term, exact
 from heliograph.partisan.wire.messages import (
     UNDEFINED,
     Ack,

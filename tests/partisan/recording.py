@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any, cast
 
 from heliograph.partisan.errors import PartisanError
-from heliograph.partisan.protocol import MEMBERSHIP, MembershipState, OrSet
+from heliograph.partisan.protocol import MEMBERSHIP, MembershipState
+from heliograph.partisan.protocol.membership import OrSet
 from heliograph.partisan.wire import (
     Atom,
     ChannelSpec,

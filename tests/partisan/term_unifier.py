@@ -6,7 +6,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from heliograph.partisan.wire import Atom, ImproperList, Reference, Term, exact
+from heliograph.erlang.terms import ImproperList, Reference
+from heliograph.partisan.wire import Atom, Term, exact
 from heliograph.partisan.wire.refs import RemoteRef
 
 __all__ = ["TermUnifier"]

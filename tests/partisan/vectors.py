@@ -22,20 +22,10 @@ from dataclasses import dataclass, replace
 from itertools import repeat
 from pathlib import Path
 
+from heliograph.erlang.terms import Export, Fun, ImproperList, Pid, Port, Reference, same
 from heliograph.erlang.text import Parser, format_term
 from heliograph.partisan.errors import PartisanError, TermSyntaxError
-from heliograph.partisan.wire import (
-    Export,
-    Fun,
-    ImproperList,
-    Pid,
-    Port,
-    Reference,
-    Term,
-    decode,
-    encode,
-    same,
-)
+from heliograph.partisan.wire import Term, decode, encode
 
 __all__ = ["Vector", "check", "load", "main", "mutations"]
 

@@ -108,8 +108,8 @@ import contextlib, pathlib, sqlite3, sys, time
 from opentelemetry import trace
 from heliograph import otel, web
 
-otel.configure("none", service_name="courier", everything=True)
-page = web.wsgi(page=web.Page(folder="page"))
+otel.configure("none", service_name="courier", auto_instrument=True)
+page = web.wsgi(page=web.Page(directory="page"))
 tracer = trace.get_tracer("courier")
 numbers = sys.argv[1:]
 for number in numbers:
@@ -217,10 +217,10 @@ def read_buffered_readings(directory: Path) -> list[str]:
 
 
 def write_disk_buffer(sample: Sample) -> None:
-    """Write the `keep` directory of a service that crashed while its collector was unreachable."""
+    """Write the disk buffer of a service that crashed while its collector was unreachable."""
     sample.write("parcels.yaml", CATALOG)
     with unreachable_address() as address:
-        settings = {"endpoint": f"http://{address}", "keep": "buffer"}
+        settings = {"endpoint": f"http://{address}", "disk_buffer": "buffer"}
         sample.run(CRASHING_SERVICE, json.dumps(settings), str(PARCELS))
 
 
@@ -235,7 +235,7 @@ def write_multiprocess_metrics(sample: Sample) -> None:
 def shared_settings(collector: FakeCollector, version: str) -> str:
     """Return the settings of `CRASHING_SERVICE`, with a resource that is the same for any SDK."""
     attributes = {"service.version": version, "telemetry.sdk.version": "sample"}
-    settings = {"endpoint": collector.http, "workers": "workers", "resource_attributes": attributes}
+    settings = {"endpoint": collector.http, "multiprocess_dir": "workers", "resource_attributes": attributes}
     return json.dumps(settings)
 
 
@@ -279,7 +279,7 @@ def serve_inverter(directory: Path, power_limit: int = SAFE_POWER_LIMIT) -> Iter
 
 
 def write_gateway_buffer(sample: Sample) -> None:
-    """Write the `keep` directory of a gateway that was killed with readings in its journal.
+    """Write the disk buffer of a gateway that was killed with readings in its journal.
 
     The number of items depends on timing, so the release also delivers a copy of the buffer, and
     `delivered.json` records what arrived.
@@ -295,7 +295,7 @@ def write_gateway_buffer(sample: Sample) -> None:
             "devices": {"inverter": inverter},
             "otlp": {"endpoint": f"http://{address}"},
             "health": "127.0.0.1:0",
-            "keep": {"folder": "buffer", "sync": 1},
+            "disk_buffer": {"directory": "buffer", "sync": 1},
         }
         sample.write("gateway.yaml", json.dumps(config, indent=1))
         with sample.start(RUN_COMMAND, "gateway", "gateway.yaml"):
@@ -327,7 +327,7 @@ def write_gateway_state(sample: Sample) -> None:
             "otlp": {"endpoint": f"http://{address}"},
             "mqtt": {"broker": f"mqtt://{address}", "home_assistant": home_assistant},
             "health": "127.0.0.1:0",
-            "keep": {"folder": "buffer", "age": "36500 d"},
+            "disk_buffer": {"directory": "buffer", "age": "36500 d"},
         }
         sample.write("gateway.yaml", json.dumps(config, indent=1))
         with sample.start(SKIP_TO_FULL_HOURS + RUN_COMMAND, "gateway", "gateway.yaml"):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each release's names, arguments, commands, events, metrics and JSON keys still exist."""
+"""The latest release's names, arguments, commands, events, metrics and JSON keys still exist."""
 
 from __future__ import annotations
 
@@ -19,6 +19,11 @@ from tests.released.api_snapshot import (
     run_json_command,
 )
 from tests.released.releases import ROOT, Release, find_latest_release
+
+
+@pytest.fixture
+def release() -> Release:
+    return find_latest_release()
 
 
 @pytest.mark.medium

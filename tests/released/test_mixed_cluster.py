@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node of this version works with a process that runs an earlier one, also across restarts."""
+"""A node of this version works with a process that runs the last release, across restarts."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ asyncio.run(main())
 """
 
 
-@pytest.fixture(scope="module", params=["0.2.0", "0.3.0", "0.5.0"])
+@pytest.fixture(scope="module", params=["0.11.0"])
 def old_source(request, tmp_path_factory):
     """Extract the source of a release from the repository's history."""
     commit = Release(RECORDS_DIR / request.param).commit
@@ -141,10 +141,8 @@ def test_messages_calls_and_broadcasts_survive_a_restart_of_the_new_node(old_sou
 
 
 BACKLOG = 60
-with_0_3_0 = pytest.mark.parametrize("old_source", ["0.3.0"], indirect=True)
 
 
-@with_0_3_0
 def test_full_inbox_of_the_old_node_gets_every_message_despite_a_restart(old_source):
     async def fill(node):
         for number in range(BACKLOG):
@@ -176,7 +174,6 @@ def test_full_inbox_of_the_old_node_gets_every_message_despite_a_restart(old_sou
     asyncio.run(main())
 
 
-@with_0_3_0
 def test_full_inbox_of_the_new_node_gets_every_message_despite_a_restart(old_source):
     async def fill(node, inbox):
         await node.call(OLD_NAME, "test", "produce", [BACKLOG])
@@ -204,108 +201,7 @@ def test_full_inbox_of_the_new_node_gets_every_message_despite_a_restart(old_sou
     asyncio.run(main())
 
 
-with_0_5_0 = pytest.mark.parametrize("old_source", ["0.5.0"], indirect=True)
-DRAINING_OLD_NODE = """
-import asyncio, sys
-import heliograph
-from heliograph.partisan import Limits, Node, NotConnectedError
-
-async def main():
-    node = Node("old@127.0.0.1", listen=sys.argv[1], limits=Limits(closing=600))
-    drops = []
-    requests = []
-    stopping = asyncio.Event()
-    for event in ("partisan.message.dropped", "partisan.protocol.dropped"):
-        heliograph.attach(event, event, lambda name, *_: drops.append(name))
-
-    def start_request(number):
-        request = node.request("new@127.0.0.1", "orders", number, timeout=600)
-        requests.append(asyncio.create_task(request))
-
-    async def outcomes():
-        results = await asyncio.gather(*requests, return_exceptions=True)
-        return [b"lost" if type(result) is NotConnectedError else result for result in results]
-
-    async def produce(count):
-        for number in range(count):
-            await node.send("new@127.0.0.1", "jobs", number, ack=True)
-            await node.broadcast("news", number)
-        await node.flush()
-
-    async def stop_slowly():
-        stopping.set()
-        await asyncio.Event().wait()
-
-    node.register("orders")
-    for function in (start_request, outcomes, produce, stop_slowly):
-        node.serve("test", function.__name__, function)
-    node.serve("test", "drops", lambda: drops)
-    async with node:
-        print("listening", flush=True)
-        await stopping.wait()
-
-asyncio.run(main())
-"""
 
 
-@with_0_5_0
-def test_old_node_is_not_disturbed_by_the_drain_of_a_new_one(old_source, caplog):
-    finished = []
-
-    async def work(node, jobs, request):
-        """Stay busy until the old node's late request has been rejected."""
-        await async_wait_until(lambda: jobs.closed)
-        await node.call(OLD_NAME, "test", "start_request", [2])
-        await node.call(OLD_NAME, "test", "drops")
-        finished.extend([job async for job in jobs])
-        await node.call(OLD_NAME, "test", "drops")
-        request.reply(b"booked")
-
-    async def main():
-        address = f"127.0.0.1:{free_port()}"
-        async with old_node(old_source, address, DRAINING_OLD_NODE), asyncio.TaskGroup() as tasks:
-            async with make_node("new", channels=[]) as node:
-                jobs = node.register("jobs")
-                orders = node.register("orders")
-                news = node.subscribe("news")
-                await node.sync_join(OLD_NAME, address)
-                await node.call(OLD_NAME, "test", "produce", [20])
-                await node.call(OLD_NAME, "test", "start_request", [1])
-                assert await news.receive(timeout=WAIT_TIMEOUT_S) == 0
-                tasks.create_task(work(node, jobs, await orders.receive(timeout=WAIT_TIMEOUT_S)))
-
-            async with make_node("new", channels=[]) as node:
-                await node.sync_join(OLD_NAME, address)
-                assert await node.call(OLD_NAME, "test", "outcomes") == [b"booked", b"lost"]
-                assert await node.call(OLD_NAME, "test", "drops") == []
-
-    asyncio.run(main())
-    assert sorted(finished) == list(range(20))
-    assert not caplog.messages
 
 
-@with_0_5_0
-def test_only_calls_are_safe_to_retry_while_an_old_node_drains(old_source):
-    async def is_rejected(node):
-        with pytest.raises(CallError) as failure:
-            await node.call(OLD_NAME, "test", "missing")
-        assert not failure.value.may_have_started
-        return failure.value.reason == "shutdown"
-
-    async def main():
-        address = f"127.0.0.1:{free_port()}"
-        async with make_node("new", channels=[]) as node:
-            async with old_node(old_source, address, DRAINING_OLD_NODE):
-                await node.sync_join(OLD_NAME, address)
-                running = asyncio.create_task(node.call(OLD_NAME, "test", "stop_slowly"))
-                while not await is_rejected(node):
-                    pass
-                request = asyncio.create_task(node.request(OLD_NAME, "orders", 1))
-                assert await is_rejected(node)
-
-            for operation in (running, request):
-                with pytest.raises(NotConnectedError) as failure:
-                    await operation
-                assert failure.value.may_have_started
-
-    asyncio.run(main())

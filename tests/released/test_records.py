@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Every commit that the project stays compatible with has a complete record."""
+"""Every release has a complete record of the data that it stored."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ import pytest
 
 from tests.released.releases import RECORDS_DIR, RELEASES, ROOT, Release
 
-# The commits that the compatibility promise covers, including those without a version of their own,
+# The commits whose stored data must open, including those without a version of their own,
 # and the stored data that each record must contain. Never remove an entry.
 REQUIRED_DATA = {
     "d3764c0": [
@@ -122,7 +122,7 @@ def test_supported_commit_has_a_record(commit: str) -> None:
     records = [release for release in RELEASES if release.commit.startswith(commit)]
 
     assert len(records) == 1, f"run: python -m tests.released.releases NAME {commit}"
-    required = ["offered.json", "printed.json", "programs.toml", *REQUIRED_DATA[commit]]
+    required = REQUIRED_DATA[commit]
     assert [path for path in required if not (records[0].directory / path).is_file()] == []
 
 

@@ -102,7 +102,7 @@ from wsgiref.util import setup_testing_defaults
 import heliograph
 from heliograph import otel, web
 
-otel.configure("none", service_name="courier", catalogs="parcels.yaml", workers="workers")
+otel.configure("none", service_name="courier", catalogs="parcels.yaml", multiprocess_dir="workers")
 heliograph.execute("parcels.queued", {"weight": 500}, {"depot": "north"})
 request = {"PATH_INFO": "/metrics"}
 setup_testing_defaults(request)
@@ -190,7 +190,7 @@ def test_imported_device_file_is_valid(sample: Path) -> None:
 
 @with_samples("page-database")
 def test_page_database_has_every_request(sample: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    assert main(["search", "--folder", str(sample / "page"), "--json", "parcels"]) == 0
+    assert main(["search", "--directory", str(sample / "page"), "--json", "parcels"]) == 0
 
     requests = json.loads(capsys.readouterr().out)["requests"]
     requests.sort(key=lambda request: request["about"])

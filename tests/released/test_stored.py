@@ -9,6 +9,7 @@ import re
 from pathlib import Path
 
 import pytest
+import yaml
 
 from heliograph.catalog import load
 from heliograph.cli.modbus.register_arguments import load_schema
@@ -39,10 +40,12 @@ def with_own_file(name: str) -> pytest.MarkDecorator:
 
 
 @pytest.mark.medium
-def test_released_catalogs_load_with_all_events(release: Release, release_dir: Path) -> None:
-    offered = release.read_json("offered.json")["catalogs"]
+def test_released_catalogs_load_with_all_events(release_dir: Path) -> None:
     for path in (release_dir / "catalogs").glob("*.yaml"):
-        assert load(path).events.keys() >= offered[path.stem]["events"].keys()
+        written = yaml.safe_load(path.read_text("utf-8"))
+        catalog = load(path)
+        assert {*catalog.events, *catalog.aliases} >= written.get("events", {}).keys()
+        assert catalog.spans.keys() >= written.get("spans", {}).keys()
     for path in (release_dir / "examples").rglob("*.yaml"):
         if path.read_text("utf-8").startswith("catalog:"):
             assert load(path).events

@@ -122,7 +122,6 @@ def test_components_look_up_the_clock_at_call_time(package):
     locations = [
         f"{path.relative_to(REPOSITORY)}:{line_number}"
         for path in (REPOSITORY / "src" / "heliograph" / package).rglob("*.py")
-        if path.name != "busypoll.py"  # it keeps a released signature, and never reads the clock
         for line_number in find_early_bound_clocks(ast.parse(path.read_text("utf-8")))
     ]
 

@@ -26,7 +26,7 @@ from unittest.mock import patch
 import anyio
 import anyio.to_thread
 
-from heliograph import spans
+from heliograph._core import spans
 from heliograph.testing import FrozenClock
 from tests.support.memory_network import memory_network
 from tests.support.timeouts import WAIT_TIMEOUT_S

@@ -9,9 +9,9 @@ import sys
 
 import pytest
 
+from heliograph import default
 from heliograph.catalog import load, load_text
 from heliograph.catalog.outputs import standalone
-from heliograph.telemetry import default
 
 pytestmark = pytest.mark.telemetry_lenient(reason="nested runs emit undeclared events")
 

@@ -88,7 +88,7 @@ class _ClusterConnection:
         """Call a function on the node and return its result."""
         try:
             return await self._member.call(
-                self.peer, module, function, arguments, deadline=_CALL_TIMEOUT_S
+                self.peer, module, function, arguments, timeout=_CALL_TIMEOUT_S
             )
         except (ConnectionError, LookupError, TimeoutError) as error:
             raise UnreachableError(f"cannot reach {self.peer}: {error}") from None

@@ -18,7 +18,6 @@ from heliograph.catalog.errors import (
     CatalogError,
     ConfigError,
     ConformanceError,
-    Fault,
     LocatedError,
     PatternError,
     UnknownCatalogError,
@@ -43,7 +42,7 @@ from heliograph.catalog.model import (
 
 if TYPE_CHECKING:
     from heliograph.catalog.handlers_file import Attachment, attach_from_config
-    from heliograph.catalog.loading.grammar import format_reference, json_schema
+    from heliograph.catalog.loading.grammar import format_reference
     from heliograph.catalog.loading.loader import load_document, load_text
 
 __all__ = [
@@ -60,7 +59,6 @@ __all__ = [
     "ErlangField",
     "ErlangSpan",
     "EventSpec",
-    "Fault",
     "FieldSpec",
     "FileProblem",
     "LocatedError",
@@ -74,7 +72,6 @@ __all__ = [
     "Where",
     "attach_from_config",
     "format_reference",
-    "json_schema",
     "load",
     "load_document",
     "load_text",

@@ -4,10 +4,10 @@
 `heliograph.partisan` and `heliograph.beam` build on this package, which is protocol-agnostic.
 """
 
-from heliograph.erlang.decode import decode, decode_forward, decode_next
-from heliograph.erlang.encode import encode, encode_forward
-from heliograph.erlang.frames import FRAME_LIMIT, FrameReader, frame
-from heliograph.erlang.limits import DEFAULT_LIMITS, Limits
+from heliograph.erlang.decode import decode, decode_next
+from heliograph.erlang.encode import encode
+from heliograph.erlang.frames import FrameReader, frame
+from heliograph.erlang.limits import Limits
 from heliograph.erlang.order import compare, order_key
 from heliograph.erlang.terms import (
     Atom,
@@ -26,8 +26,6 @@ from heliograph.erlang.terms import (
 )
 
 __all__ = [
-    "DEFAULT_LIMITS",
-    "FRAME_LIMIT",
     "Atom",
     "BitString",
     "Export",
@@ -43,10 +41,8 @@ __all__ = [
     "TermMap",
     "compare",
     "decode",
-    "decode_forward",
     "decode_next",
     "encode",
-    "encode_forward",
     "exact",
     "frame",
     "order_key",

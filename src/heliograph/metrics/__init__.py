@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from heliograph.catalog.metric_defaults import DEFAULT_BUCKETS
 from heliograph.metrics.aggregate import Aggregate
-from heliograph.metrics.definitions import Condition, Definition, DefinitionError, Scope, Tag, Test
+from heliograph.metrics.definitions import Condition, Definition, DefinitionError, Scope, Tag
 from heliograph.metrics.from_catalog import from_catalog
 from heliograph.metrics.kinds import (
     counter,
@@ -54,7 +54,6 @@ __all__ = [
     "NumberPoint",
     "Scope",
     "Tag",
-    "Test",
     "counter",
     "from_catalog",
     "gauge",

@@ -26,7 +26,6 @@ if TYPE_CHECKING:
         ImpossibleValueError,
         MappingValueError,
         ModbossError,
-        NotAValueError,
         NotReadableError,
         NotWritableError,
         OptionError,
@@ -53,7 +52,6 @@ if TYPE_CHECKING:
         LinkLostError,
         MemoryParityError,
         NegativeAcknowledgeError,
-        OtherValueError,
         ReplyTimeoutError,
         UnreachableError,
         WriteMismatchError,
@@ -124,12 +122,10 @@ __all__ = [
     "ModbossError",
     "Mode",
     "NegativeAcknowledgeError",
-    "NotAValueError",
     "NotReadableError",
     "NotWritableError",
     "ObjectType",
     "OptionError",
-    "OtherValueError",
     "PollGroup",
     "Polling",
     "Reading",
@@ -176,12 +172,12 @@ _MODULES = {
     "engine.retrying": "DEFAULT_RETRY RetryPolicy is_transient",
     "errors": "BadValueError BatchTooLargeError CodecError DecodeError DeviceError Fault "
     "DuplicateNamesError EncodeError ImpossibleValueError MappingValueError ModbossError "
-    "NotAValueError NotReadableError NotWritableError OptionError RefusedError SchemaError "
+    "NotReadableError NotWritableError OptionError RefusedError SchemaError "
     "CodecInputError UndecodedError UnknownNamesError WrongCountError",
     "faults": "AcknowledgedError CorruptReplyError DesyncError DeviceBusyError DeviceFailureError "
     "ExceptionReplyError GatewayPathError GatewayTargetError IllegalDataAddressError "
     "IllegalDataValueError IllegalFunctionError LinkClosedError LinkError LinkLostError "
-    "MemoryParityError NegativeAcknowledgeError OtherValueError ReplyTimeoutError UnreachableError "
+    "MemoryParityError NegativeAcknowledgeError ReplyTimeoutError UnreachableError "
     "WriteMismatchError",
     "fields": "Field coil discrete_input holding_register input_register",
     "link": "Link",

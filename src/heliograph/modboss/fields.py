@@ -13,20 +13,14 @@ from heliograph.modboss.schemas.field import (
     Encodes,
     Field,
     FieldOptions,
-    OrderedFieldOptions,
     Raw,
 )
 from heliograph.modboss.schemas.register_fields import RegisterFields
 
 __all__ = [
     "BitFields",
-    "Decodes",
-    "DecodesWithMetadata",
-    "Encodes",
     "Field",
     "FieldOptions",
-    "OrderedFieldOptions",
-    "RegisterFields",
     "coil",
     "discrete_input",
     "holding_register",

@@ -11,7 +11,6 @@ from math import isfinite, isnan
 from random import Random
 from typing import ClassVar, Final, Literal
 
-from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
 from heliograph.partisan.addresses import check_node_name, parse_address, resolve
 from heliograph.partisan.protocol.overlay import hyparview, scamp, star
 from heliograph.partisan.protocol.overlay.interface import Overlay
@@ -215,7 +214,6 @@ def _check_interval(interval: float) -> None:
         raise ValueError(f"interval is {interval}; it must be a finite number of seconds")
 
 
-@resolve_aliases
 @dataclass(frozen=True, slots=True)
 class CustomOverlay(Manager):
     """A topology that your own `Overlay` defines.
@@ -226,14 +224,8 @@ class CustomOverlay(Manager):
         factory: Creates the overlay from the node's `NodeSpec` and a random number generator.
     """
 
-    factory: Callable[[NodeSpec, Random], Overlay] = REQUIRED
-
-    make: Callable[[NodeSpec, Random], Overlay] = alias("factory")
+    factory: Callable[[NodeSpec, Random], Overlay]
 
     def overlay(self, footing: Footing) -> Overlay:
         """Create the overlay by calling `factory`."""
         return self.factory(footing.spec, footing.random)
-
-
-Own = CustomOverlay
-"""The former name of `CustomOverlay`, retained for backward compatibility."""

@@ -13,7 +13,7 @@
 The design follows Erlang's telemetry_poller, and adds jitter, timeouts and `on_failure`.
 """
 
-from heliograph.poller.measurements import Measure, Measured, MeasurementInfo
+from heliograph.poller.measurements import Measure, MeasurementInfo
 from heliograph.poller.runner import Outcome, Poller
 from heliograph.poller.schedule import MIN_RUN_GAP_NS as APART
 from heliograph.poller.schedule import Clock, MonotonicClock, Schedule
@@ -24,7 +24,6 @@ __all__ = [
     "THREAD_NAME",
     "Clock",
     "Measure",
-    "Measured",
     "MeasurementInfo",
     "MonotonicClock",
     "Outcome",

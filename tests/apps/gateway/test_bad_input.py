@@ -16,7 +16,7 @@ from typing import Any
 
 import pytest
 
-from heliograph import spans
+from heliograph._core import spans
 from heliograph.apps.collect import Batch, Receiver
 from heliograph.apps.gateway import Gateway, load
 from heliograph.modboss.virtual import Cut, Fault, Garbage, WrongCount

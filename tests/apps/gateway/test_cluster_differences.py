@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.gateway import owner
+from heliograph.apps.gateway.device_assignment import owner
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture

@@ -5,13 +5,11 @@ from __future__ import annotations
 
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from heliograph.apps import beam
-from heliograph.apps.beam import NodeConfig
-from heliograph.apps.gateway import Cluster, GatewayConfig, load
+from heliograph.apps.gateway import GatewayConfig, load
 from heliograph.catalog import ConfigError
 
 FORMER_NAMES = {
@@ -101,25 +99,3 @@ def test_error_points_to_the_key_as_it_is_written(path: Path, text: str, key_pat
 
     (error,) = caught.value.faults
     assert (error.line, error.path) == (2, key_path)
-
-
-def node_tls(paths: dict[str, Any]) -> Any:
-    return NodeConfig("shop@127.0.0.1", tls=paths).tls
-
-
-def cluster_tls(paths: dict[str, Any]) -> Any:
-    return Cluster("g1@127.0.0.1", "127.0.0.1:7200", tls=paths).tls
-
-
-@pytest.mark.parametrize("resolve", [node_tls, cluster_tls])
-class TestTlsPaths:
-    @pytest.mark.parametrize("keys", [["authority"], ["ca_file"], ["authority", "ca_file"]])
-    def test_either_name_is_accepted_and_readable(self, resolve: Any, keys: list[str]) -> None:
-        tls = resolve(dict.fromkeys(keys, "ca.pem"))
-
-        assert tls == {"ca_file": "ca.pem"}
-        assert tls["authority"] == "ca.pem"
-
-    def test_different_values_are_rejected(self, resolve: Any) -> None:
-        with pytest.raises(ValueError, match=r"'ca_file'.*'authority'"):
-            resolve({"authority": "old.pem", "ca_file": "new.pem"})

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from heliograph.apps.gateway import owner
+from heliograph.apps.gateway.device_assignment import owner
 from heliograph.modboss.virtual import ApplyAfter, Close, Refuse, Round, Silence
 from heliograph.testing import capture
 from tests.support.faulty_network import Host, faulty_network

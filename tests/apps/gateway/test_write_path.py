@@ -11,7 +11,7 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from heliograph.apps.gateway import owner
+from heliograph.apps.gateway.device_assignment import owner
 from heliograph.apps.gateway.write_state import SETTLING_TIME_S
 from heliograph.modboss import Link, Schema
 from heliograph.modboss.virtual import (

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from heliograph.apps.gateway import owner
 from heliograph.apps.gateway.config_warnings import warnings
+from heliograph.apps.gateway.device_assignment import owner
 from heliograph.modboss import Schema, holding_register
 from heliograph.modboss.codecs import Codec
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer

@@ -11,11 +11,10 @@ from typing import Any
 import jsonschema
 import pytest
 
-from heliograph._util.files.problems import Where
+from heliograph._util.files.problems import FileProblems, Where
 from heliograph._util.files.yaml_tree import parse, plain
-from heliograph.catalog import format_reference, json_schema, load_text
-from heliograph.catalog.errors import Faults
-from heliograph.catalog.loading.grammar import CATALOG
+from heliograph.catalog import format_reference, load_text
+from heliograph.catalog.loading.grammar import CATALOG, json_schema
 from tests.support.processes import REPOSITORY
 
 SHOP = REPOSITORY / "tests" / "data" / "catalogs" / "shop.yaml"
@@ -40,7 +39,7 @@ def test_committed_schema_is_up_to_date() -> None:
 @pytest.mark.medium
 @pytest.mark.parametrize("path", CATALOGS, ids=lambda path: path.stem)
 def test_schema_accepts_valid_catalogs(path: Path) -> None:
-    faults = Faults()
+    faults = FileProblems()
     tree = parse(path.read_bytes(), path.name, faults)
     assert tree is not None
 

@@ -12,13 +12,12 @@ import yaml
 from hypothesis import event, given
 from hypothesis import strategies as st
 
-from heliograph._util.files.problems import Where
+from heliograph._util.files.problems import FileProblems, Where
 from heliograph._util.files.scalar_shapes import Shape
 from heliograph._util.files.shapes import Either, ListOf, MapOf, Record
 from heliograph._util.files.yaml_tree import parse, plain
-from heliograph.catalog import CatalogError, json_schema, load_text
-from heliograph.catalog.errors import Faults
-from heliograph.catalog.loading.grammar import CATALOG
+from heliograph.catalog import CatalogError, load_text
+from heliograph.catalog.loading.grammar import CATALOG, json_schema
 
 SHOP = Path(__file__).parents[2].joinpath("data", "catalogs", "shop.yaml").read_text("utf-8")
 EVERYTHING = Path(__file__).parents[2].joinpath("data", "everything.yaml").read_text("utf-8")
@@ -157,7 +156,7 @@ def of_scalar(shape: Shape) -> st.SearchStrategy[Any]:
 @given(of_shape(CATALOG) | ANYTHING)
 def test_json_schema_accepts_whatever_the_grammar_accepts(catalog: Any) -> None:
     text = yaml.safe_dump(catalog, sort_keys=False, allow_unicode=True)
-    faults = Faults()
+    faults = FileProblems()
     tree = parse(text.encode(), "any.yaml", faults)
     if tree is not None and not faults:
         CATALOG.check(tree, Where("any.yaml", 1, 1, ""), faults)

@@ -6,7 +6,8 @@ from __future__ import annotations
 import pytest
 
 from heliograph.cli.exit_codes import ExitCode
-from heliograph.modboss.virtual import Line, Refuse, VirtualDevice
+from heliograph.modboss.virtual import Refuse, VirtualDevice
+from heliograph.modboss.virtual.serial_line import Line
 from heliograph.testing import capture
 from tests.support.cli import RunCli
 

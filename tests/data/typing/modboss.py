@@ -30,7 +30,12 @@ from heliograph.modboss import (
     read,
     write,
 )
-from heliograph.modboss.codecs import Array, Codec, Number, Utf8, array, codec
+from heliograph.modboss.codecs import Array
+from heliograph.modboss.codecs import Codec
+from heliograph.modboss.codecs import Number
+from heliograph.modboss.codecs.strings import Utf8
+from heliograph.modboss.codecs import array
+from heliograph.modboss.codecs import codec
 
 
 class Fan(enum.IntEnum):

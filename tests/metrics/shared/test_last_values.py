@@ -9,7 +9,8 @@ from typing import Any
 
 import pytest
 
-from heliograph import metrics, spans
+from heliograph import metrics
+from heliograph._core import spans
 from tests.metrics.support import ORDER_EVENT, FakeWorker
 
 LOAD = metrics.last_value(

@@ -11,7 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.modboss import CodecError, CodecInputError, Metadata
-from heliograph.modboss.codecs import Array, Codec, Utf8, array, codec, integer
+from heliograph.modboss.codecs import Array, Codec, array, codec, integer
+from heliograph.modboss.codecs.strings import Utf8
 
 
 def metadata_for(count: int) -> Metadata:

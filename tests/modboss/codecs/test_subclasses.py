@@ -8,7 +8,10 @@ from typing import Any
 import pytest
 
 from heliograph.modboss import ImpossibleValueError, Metadata, Schema, read
-from heliograph.modboss.codecs import Ascii, Bcd, Codec, SignedInt, Timestamp
+from heliograph.modboss.codecs import Codec
+from heliograph.modboss.codecs.dates_and_times import Timestamp
+from heliograph.modboss.codecs.numbers import Bcd, SignedInt
+from heliograph.modboss.codecs.strings import Ascii
 
 
 class Halves(Codec[float]):

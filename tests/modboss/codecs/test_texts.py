@@ -13,7 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.modboss import CodecError, CodecInputError, Metadata
-from heliograph.modboss.codecs import Codec, CodecOptionError, Utf8, codec
+from heliograph.modboss.codecs import Codec, CodecOptionError, codec
+from heliograph.modboss.codecs.strings import Utf8
 
 ORDERS = list(itertools.product(("big", "little"), repeat=2))
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from heliograph.modboss import Device
-from heliograph.modboss.profiles import Profile, format_reference, named_schema, profile, profiles
+from heliograph.modboss.profiles import format_reference, named_schema, profile, profiles
 from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
@@ -157,14 +157,6 @@ def test_profile_is_found_by_name_alias_or_kind():
     assert named_schema("boiler.yaml") is None
     assert named_schema("devices/boiler.yaml") is None
     assert named_schema("package.module:Class") is None
-
-
-@pytest.mark.parametrize("key", ["aliases", "also"])
-def test_profile_aliases_are_read_from_the_current_and_the_former_key(key, tmp_path):
-    path = tmp_path / "m1.yaml"
-    path.write_text(f"about: {{{key}: [acme/m2]}}\ninput_registers: {{voltage: 0}}\n", "utf-8")
-
-    assert Profile("acme/m1", path).aliases == ("acme/m2",)
 
 
 def test_misspelled_profile_name_gets_a_suggestion():

@@ -34,7 +34,7 @@ from heliograph.modboss import (
     holding_register,
     input_register,
 )
-from heliograph.modboss.codecs import Utf8
+from heliograph.modboss.codecs.strings import Utf8
 from heliograph.modboss.object_types import OBJECT_TYPES
 from heliograph.modboss.schemas.mapping_options import OPTIONS
 

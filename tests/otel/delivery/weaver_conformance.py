@@ -11,10 +11,10 @@ from typing import Any
 import yaml
 
 from heliograph import Error, Event, Ok, Telemetry
+from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.apps.collect import Log, Metric, NumberPoint, Span
 from heliograph.catalog.model import Document, EventSpec, FieldSpec, Use
 from heliograph.catalog.outputs import weaver
-from heliograph.spans import SPAN_CONTEXT
 
 _span_numbers = itertools.count(1)
 

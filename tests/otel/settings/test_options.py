@@ -9,7 +9,6 @@ import math
 
 import pytest
 
-from heliograph._util.aliases import Alias
 from heliograph.otel import (
     AttributeLimits,
     Backoff,
@@ -25,11 +24,7 @@ from tests.support.bakery import bakery_catalog
 
 def parameter_defaults(function):
     parameters = inspect.signature(function).parameters
-    return {
-        name: parameter.default
-        for name, parameter in parameters.items()
-        if not isinstance(parameter.default, Alias)
-    }
+    return {name: parameter.default for name, parameter in parameters.items()}
 
 
 @pytest.mark.parametrize("function", [configure, instrument])

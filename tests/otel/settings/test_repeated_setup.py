@@ -19,7 +19,6 @@ from heliograph.otel import (
     Backoff,
     Bridge,
     ConfigurationError,
-    OpenSpanLimits,
     configure,
     instrument,
 )
@@ -56,14 +55,6 @@ def test_same_settings_return_the_same_bridge(telemetry, receiver):
 
     assert bridges[0] is bridges[1] is bridges[2]
     assert counted(receiver) == (1, 1)
-
-
-@pytest.mark.parametrize("start", [partial(configure, "none"), instrument])
-def test_former_and_current_argument_names_return_the_same_bridge(start, telemetry):
-    common = {"catalogs": bakery_catalog(), "telemetry": telemetry}
-    bridge = start(open_spans=OpenSpanLimits(size=5), **common)
-
-    assert start(open_span_limits=OpenSpanLimits(size=5), **common) is bridge
 
 
 @pytest.mark.medium

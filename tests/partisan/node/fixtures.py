@@ -20,9 +20,9 @@ import anyio
 import pytest
 import trio
 
+from heliograph import default
 from heliograph.catalog import Catalog, load
 from heliograph.partisan import Tls
-from heliograph.telemetry import default
 from heliograph.testing.strict_checks import Findings, RunObserver
 from tests.partisan.node.support import IssueCertificate, Main, Run
 from tests.support.timeouts import WAIT_TIMEOUT_S

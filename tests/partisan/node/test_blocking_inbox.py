@@ -16,7 +16,7 @@ from tests.support.waiting import wait_until
 @pytest.fixture
 def nodes():
     with Node("sender@127.0.0.1") as sender, Node("receiver@127.0.0.1") as receiver:
-        sender.sync_join(receiver.name, *receiver.listen_addrs, deadline=WAIT_TIMEOUT_S)
+        sender.sync_join(receiver.name, *receiver.listen_addrs, timeout=WAIT_TIMEOUT_S)
         yield sender, receiver
 
 
@@ -68,7 +68,7 @@ def test_only_unread_messages_are_redelivered_after_a_restart():
     with Node("sender@127.0.0.1") as sender:
         with Node("receiver@127.0.0.1") as receiver:
             inbox = receiver.register("sink")
-            sender.sync_join(receiver.name, *receiver.listen_addrs, deadline=WAIT_TIMEOUT_S)
+            sender.sync_join(receiver.name, *receiver.listen_addrs, timeout=WAIT_TIMEOUT_S)
             for number in range(10):
                 sender.send(receiver.name, "sink", number, ack=True)
             assert sender.flush(timeout=WAIT_TIMEOUT_S) == 0
@@ -77,7 +77,7 @@ def test_only_unread_messages_are_redelivered_after_a_restart():
 
         with Node("receiver@127.0.0.1") as receiver:
             inbox = receiver.register("sink")
-            receiver.sync_join(sender.name, *sender.listen_addrs, deadline=WAIT_TIMEOUT_S)
+            receiver.sync_join(sender.name, *sender.listen_addrs, timeout=WAIT_TIMEOUT_S)
             assert receive(inbox, 6) == [4, 5, 6, 7, 8, 9]
 
 

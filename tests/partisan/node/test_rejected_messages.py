@@ -127,11 +127,11 @@ async def test_full_inbox_does_not_block_replies_or_calls(run: Run, *, ack: bool
         await async_wait_until(lambda: len(jobs) >= 5)
         for number in range(5):
             assert await jobs.receive() == b"%06d" % number
-            assert await b.request(a.name, "prices", number, deadline=100) == number
-            assert await b.call(a.name, "shop", "price", [number], deadline=100) == number
-            assert await a.call(b.name, "worker", "state", deadline=100) == b"well"
+            assert await b.request(a.name, "prices", number, timeout=100) == number
+            assert await b.call(a.name, "shop", "price", [number], timeout=100) == number
+            assert await a.call(b.name, "worker", "state", timeout=100) == b"well"
             if ack:
-                assert await a.request(b.name, "states", number, deadline=100) == number
+                assert await a.request(b.name, "states", number, timeout=100) == number
         received = await receive_exactly(jobs, 19_995)
         assert received == [b"%06d" % number for number in range(5, 20_000)]
         tasks.cancel_scope.cancel()

@@ -13,7 +13,7 @@ import pytest
 from heliograph.partisan import Channel, ClientServer, ProtocolConfig, UnknownNodeError
 from heliograph.partisan.discovery import DiscoveryConfig, FileSource
 from heliograph.partisan.faults import Fault, Faults
-from heliograph.partisan.protocol import DeliveryConfig
+from heliograph.partisan.protocol.acknowledged_messages import DeliveryConfig
 from tests.partisan.node.support import receive_exactly
 from tests.support.cluster import (
     FAST_TIMERS,

@@ -58,7 +58,7 @@ class Worker:
         async with node:
             tasks = [asyncio.create_task(self._receive_messages(inbox))]
             for name, address in self._options["join"].items():
-                await node.join(name, address, deadline=JOIN_TIMEOUT_S)
+                await node.join(name, address, timeout=JOIN_TIMEOUT_S)
             tasks += [
                 asyncio.create_task(self._send_messages(node, peer))
                 for peer in self._options["peers"]

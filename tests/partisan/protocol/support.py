@@ -10,15 +10,13 @@ from heliograph.partisan.protocol import (
     MEMBERSHIP,
     MembershipState,
     NodeCore,
-    OrSet,
     ProtocolConfig,
     inputs,
-    new_identity,
 )
-from heliograph.partisan.protocol.broadcast_handlers import MessageCache
 from heliograph.partisan.protocol.broadcast_trees import Trees
 from heliograph.partisan.protocol.effects import Dial, Effect, Write
-from heliograph.partisan.protocol.heliograph_marks import Identity
+from heliograph.partisan.protocol.heliograph_marks import Identity, new_identity
+from heliograph.partisan.protocol.membership import OrSet
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term
 from heliograph.partisan.wire.messages import (
     UNDEFINED,
@@ -28,6 +26,7 @@ from heliograph.partisan.wire.messages import (
     Message,
     State,
 )
+from tests.support.message_cache import MessageCache
 
 T = TypeVar("T")
 

@@ -39,7 +39,7 @@ def test_setting_that_is_not_positive_is_rejected(setting, value):
         ProtocolConfig(**{setting: value})
 
 
-@pytest.mark.parametrize(("config", "setting"), [*DURATIONS, (CausalConfig, "patience")])
+@pytest.mark.parametrize(("config", "setting"), DURATIONS)
 def test_duration_is_stored_in_nanoseconds(config, setting):
     expected = config(**{setting: 2_500_000_000})
 

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.partisan.protocol import ProtocolConfig, TimerKey, inputs
+from heliograph.partisan.protocol import ProtocolConfig, inputs
 from heliograph.partisan.protocol.connection import Phase
 from heliograph.partisan.protocol.effects import (
     CancelTimer,
@@ -16,6 +16,7 @@ from heliograph.partisan.protocol.effects import (
     PeerDown,
     SetTimer,
 )
+from heliograph.partisan.protocol.inputs import TimerKey
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import (
     UNDEFINED,

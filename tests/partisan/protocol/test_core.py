@@ -4,15 +4,12 @@ from __future__ import annotations
 import pytest
 
 from heliograph.partisan.errors import NotConnectedError, QueueFullError, UnknownNodeError
-from heliograph.partisan.protocol import (
-    DeliveryConfig,
-    ProtocolConfig,
-    TimerKey,
-    inputs,
-    is_heliograph,
-)
+from heliograph.partisan.protocol import ProtocolConfig, inputs
+from heliograph.partisan.protocol.acknowledged_messages import DeliveryConfig
 from heliograph.partisan.protocol.effects import Deliver, SetTimer, Transmit
 from heliograph.partisan.protocol.failure_detection import DetectionConfig
+from heliograph.partisan.protocol.heliograph_marks import is_heliograph
+from heliograph.partisan.protocol.inputs import TimerKey
 from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom, Term
 from heliograph.partisan.wire.messages import (
@@ -320,13 +317,6 @@ def test_in_seconds_converts_only_durations() -> None:
     assert HyParViewConfig.in_seconds(check_interval=None) == HyParViewConfig(check_interval=None)
     with pytest.raises(TypeError, match="idle"):
         ProtocolConfig.in_seconds(idle=1)
-
-
-def test_is_ours_is_an_alias_of_is_heliograph() -> None:
-    core = connected().core
-
-    assert core.is_ours(N2) == core.is_heliograph(N2)
-    assert not core.is_ours(N3)
 
 
 def test_touch_records_the_time_of_activity() -> None:

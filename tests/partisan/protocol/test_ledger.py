@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.partisan.protocol import Delivery, DeliveryConfig, streams_by_peer
+from heliograph.partisan.protocol import streams_by_peer
+from heliograph.partisan.protocol.acknowledged_messages import DeliveryConfig
+from heliograph.partisan.protocol.streams_by_peer import Delivery
 from heliograph.partisan.wire.messages import UNDEFINED
 from tests.partisan.protocol.support import N2, N3, SECOND_NS, make_identity
 
@@ -78,12 +80,6 @@ def test_read_receipt_may_precede_a_withheld_acknowledgment():
     delivery.on_acknowledgment(stream.base + 3, 0)
 
     assert delivery.forget(N2, is_down=True) == {UNDEFINED: [("jobs", 2)]}
-
-
-def test_on_refusal_returns_the_number_of_dropped_messages():
-    delivery, stream = send("jobs", "others", "jobs", names_apart=0)
-
-    assert delivery.on_refusal(stream.base + 1, 0) == ([stream], 2)
 
 
 def test_totals_are_kept_for_the_most_recent_former_peers(monkeypatch):

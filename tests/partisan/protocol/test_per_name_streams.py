@@ -5,14 +5,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from heliograph.partisan.protocol import (
+from heliograph.partisan.protocol import ProtocolConfig, inputs
+from heliograph.partisan.protocol.acknowledged_messages import (
     DeliveryConfig,
     IncomingStream,
-    ProtocolConfig,
     Verdict,
-    inputs,
 )
-from heliograph.partisan.protocol.core import NAMES, REFUSED
+from heliograph.partisan.protocol.base_core import NAMES, REFUSED
 from heliograph.partisan.protocol.effects import Refused, Transmit, Undelivered
 from heliograph.partisan.protocol.heliograph_marks import has_per_name_stream, sender_retries
 from heliograph.partisan.wire import Atom

@@ -7,8 +7,15 @@ import random
 
 import pytest
 
-from heliograph.partisan.protocol import Delivery, DeliveryConfig, OutgoingStream, new_identity
-from heliograph.partisan.protocol.acknowledged_messages import Entry, _UnreadBatch, _UnreadMessages
+from heliograph.partisan.protocol.acknowledged_messages import (
+    DeliveryConfig,
+    Entry,
+    OutgoingStream,
+    _UnreadBatch,
+    _UnreadMessages,
+)
+from heliograph.partisan.protocol.heliograph_marks import new_identity
+from heliograph.partisan.protocol.streams_by_peer import Delivery
 from heliograph.partisan.wire import Atom
 
 PEER, CHANNEL = Atom("n2@127.0.0.1"), Atom("undefined")

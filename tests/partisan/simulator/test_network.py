@@ -3,8 +3,9 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.partisan.protocol import NodeCore, OrSet, inputs
+from heliograph.partisan.protocol import NodeCore, inputs
 from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream, Verdict
+from heliograph.partisan.protocol.membership import OrSet
 from heliograph.partisan.protocol.streams_by_peer import Delivery
 from heliograph.partisan.simulator import Network, NetworkConditions, run_schedule
 from heliograph.partisan.wire import Atom

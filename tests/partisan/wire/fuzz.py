@@ -20,20 +20,20 @@ from pathlib import Path
 from struct import pack
 
 from heliograph.erlang.decode import _ATOM_CACHE
+from heliograph.erlang.frames import frame
+from heliograph.erlang.limits import Limits
+from heliograph.erlang.order import compare
+from heliograph.erlang.terms import same
 from heliograph.erlang.text import format_term
 from heliograph.partisan.errors import DecodeError, FrameError
 from heliograph.partisan.wire import (
     FrameReader,
-    Limits,
     NodeSpec,
     Term,
-    compare,
     decode,
     decode_forward,
     encode,
-    frame,
     messages,
-    same,
 )
 from heliograph.partisan.wire.refs import RemoteRef, target
 

@@ -7,8 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from heliograph.erlang.terms import same
 from heliograph.erlang.text import parse_term
-from heliograph.partisan.wire import Atom, NodeSpec, Term, decode, messages, same
+from heliograph.partisan.wire import Atom, NodeSpec, Term, decode, messages
 from heliograph.partisan.wire.messages import _SHAPES, Message, Unknown
 
 DATA = Path(__file__).parents[2] / "data" / "partisan"
@@ -107,7 +108,6 @@ EXAMPLES: dict[str, str] = {
 PAYLOADS: dict[str, str] = {
     "Causal": "{causal,lbl,n,sink,[{n,[{m,1}]}],[{m,2}],hello}",
     "Padded": "{'$partisan_padded',<<\"pad\">>,x}",
-    "Run": "{'$heliograph_run',[a,<<2>>]}",
     "Cast": "{'$gen_cast',x}",
     "Call": "{'$gen_call',{p,[alias|r]},x}",
     "RpcResponse": "{rpc_response,5}",

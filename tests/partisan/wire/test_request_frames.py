@@ -8,18 +8,11 @@ from random import Random
 import pytest
 
 from heliograph.erlang.decode import decode_forward_to_pid
+from heliograph.erlang.frames import FRAME_LIMIT, frame
+from heliograph.erlang.limits import DEFAULT_LIMITS
 from heliograph.partisan.errors import DecodeError, EncodeError
 from heliograph.partisan.transport.framing import Framing
-from heliograph.partisan.wire import (
-    DEFAULT_LIMITS,
-    FRAME_LIMIT,
-    Atom,
-    Term,
-    decode,
-    decode_forward,
-    encode,
-    frame,
-)
+from heliograph.partisan.wire import Atom, Term, decode, decode_forward, encode
 from heliograph.partisan.wire.messages import Call, Forward, Reply
 from heliograph.partisan.wire.refs import RemoteRef, Target, alias_term, target
 

@@ -5,7 +5,8 @@ from typing import Any
 
 import pytest
 
-from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term, same
+from heliograph.erlang.terms import same
+from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term
 
 IP, PORT = Atom("ip"), Atom("port")
 PARALLELISM, MONOTONIC, COMPRESSION = Atom("parallelism"), Atom("monotonic"), Atom("compression")

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import pytest
 
+from heliograph._util import former_names
 from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.scalar_shapes import Choice, Flag, Integer, Number, Text
 from heliograph._util.files.shapes import Key, ListOf, Record, check_values
@@ -85,8 +86,9 @@ def test_list_is_rejected_where_a_string_is_expected() -> None:
         ("text", "a mapping"),
     ],
 )
-def test_invalid_table_has_one_problem(values: object, term: str) -> None:
-    limits = Key("limits", ListOf(Number(), length=2), "Its limits", alias="bounds")
+def test_invalid_table_has_one_problem(values: object, term: str, monkeypatch) -> None:
+    limits = Key("limits", ListOf(Number(), length=2), "Its limits")
+    monkeypatch.setitem(former_names.KEYS, "alarm", {"bounds": "limits"})
     problems = FileProblems()
 
     check_values(values, Record("alarm", "An alarm", (limits,)), problems)

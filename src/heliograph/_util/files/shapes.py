@@ -14,6 +14,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from heliograph._util import former_names
 from heliograph._util.files.problems import (
     FileProblems,
     StopReadingError,
@@ -191,8 +192,6 @@ class Key(ValueObject):
     """A description of the default, for the documentation."""
     default: Any = None
     """The default value, which is filled in if the key is omitted."""
-    alias: str | None = None
-    """The key's former name, which is still accepted but not documented."""
     synonyms: tuple[str, ...] = ()
     """Names that users often write instead. They are rejected, and this key is suggested."""
 
@@ -223,7 +222,7 @@ class Record(Shape):
         if not isinstance(node, Table):
             keys = ", ".join(key.name for key in self.keys[:3])
             return report_mismatch(node, where, problems, "a mapping", f"its keys are {keys} ...")
-        node = self._resolve_aliases(node, where, problems)
+        node = self._rename_former_keys(node, where, problems)
         members: dict[str, ValidatedValue] = {}
         invalid_keys: set[str] = set()
         section: Key | None = None  # the most recent key whose value is a `MapOf`
@@ -265,13 +264,13 @@ class Record(Shape):
                 brief = key.brief[0].lower() + key.brief[1:]
                 problems.add(f"missing {key.name!r}", where, f"add {key.name}: {brief}")
 
-    def _resolve_aliases(self, node: Table, where: Where, problems: FileProblems) -> Table:
+    def _rename_former_keys(self, node: Table, where: Where, problems: FileProblems) -> Table:
         """Return the table with its members under their current names.
 
         Each member retains the key that the file uses, so that errors point to what the user wrote.
         """
-        current_names = {key.alias: key.name for key in self.keys if key.alias in node.members}
-        if not current_names:
+        current_names = former_names.KEYS.get(self.name, {})
+        if current_names.keys().isdisjoint(node.members):
             return node
         members: dict[str, Member] = {}
         for written_name, member in node.members.items():

@@ -32,11 +32,9 @@ with Extra("otel", "heliograph.apps.collect"):
         SpanLink,
         SummaryPoint,
     )
-    from heliograph.apps.collect.receiver import GRPC_PORT, HTTP_PORT, Address, Receiver
+    from heliograph.apps.collect.receiver import Address, Receiver
 
 __all__ = [
-    "GRPC_PORT",
-    "HTTP_PORT",
     "Address",
     "Batch",
     "BusyError",

@@ -7,7 +7,6 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Self
 
-from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
 from heliograph._util.hosts import is_host, is_loopback
 from heliograph.apps.collect.bodies import MAX_BODY
 from heliograph.apps.collect.http_server import Origins, OtlpHttpServer
@@ -85,17 +84,15 @@ class Receiver:
     grpc: Address | None
     intake: Intake
 
-    @resolve_aliases
-    def __init__(  # noqa: D417 - aliases are undocumented
+    def __init__(
         self,
-        on_batch: Callable[[Batch], None] = REQUIRED,
+        on_batch: Callable[[Batch], None],
         *,
         http: Address | None = Address("127.0.0.1", 0),
         grpc: Address | None = None,
         limit: int = MAX_BODY,
         origins: Iterable[str] = (),
         waits: bool = True,
-        hand_on: Callable[[Batch], None] = alias("on_batch"),  # noqa: ARG002 - an alias
     ) -> None:
         """Start listening.
 

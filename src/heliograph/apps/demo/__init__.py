@@ -10,7 +10,4 @@ from heliograph.apps.demo.checks import Check, checks
 from heliograph.apps.demo.demo import Demo
 from heliograph.apps.demo.scene import Scene
 
-__all__ = ["Check", "Demo", "Promise", "Scene", "checks"]
-
-Promise = Check
-"""The former name of `Check`, retained for backward compatibility."""
+__all__ = ["Check", "Demo", "Scene", "checks"]

@@ -6,7 +6,6 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final
 
-from heliograph._util.aliases import REQUIRED, alias, resolve_aliases
 from heliograph.apps.demo.observations import (
     POLL_INTERVAL_S,
     VALUES,
@@ -23,7 +22,6 @@ _MAX_LISTED_REJECTIONS: Final = 3
 _SIGNALS: Final = {"spans": "traces", "metrics": "metrics", "logs": "logs"}
 
 
-@resolve_aliases
 @dataclass(frozen=True, slots=True)
 class Check:
     """A check and its result.
@@ -37,8 +35,7 @@ class Check:
 
     topic: str
     text: str
-    passed: bool | None = REQUIRED
-    kept: bool | None = alias("passed")
+    passed: bool | None
 
 
 def checks(scene: Observations) -> list[Check]:

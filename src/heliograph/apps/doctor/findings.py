@@ -14,13 +14,10 @@ import time
 from dataclasses import asdict, dataclass, field
 from typing import Any, Literal, TypeAlias
 
-from heliograph._util.aliases import alias, resolve_aliases
-
 Status: TypeAlias = Literal["ok", "absent", "failed"]
 """`absent` marks a missing optional part, a warning, or a check that couldn't be completed."""
 
 
-@resolve_aliases
 @dataclass(frozen=True, slots=True)
 class Finding:
     """The result of one check.
@@ -42,7 +39,6 @@ class Finding:
     text: str
     fix: str = ""
     checked: bool = field(default=True, kw_only=True)
-    mend: str = alias("fix")
 
     def document(self) -> dict[str, Any]:
         """Return the finding as a JSON-serializable dict, in which `fix` has the key `mend`."""

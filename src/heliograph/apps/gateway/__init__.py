@@ -12,38 +12,29 @@ from __future__ import annotations
 from heliograph._util.import_errors import Extra
 
 with Extra("gateway", "heliograph.apps.gateway"):
-    from heliograph.apps.gateway.alarms import Alarm, Alarms
     from heliograph.apps.gateway.config.file_reader import load
     from heliograph.apps.gateway.config.gateway_config import (
         Cluster,
         DeviceConfig,
         GatewayConfig,
         Group,
-        Otlp,
     )
-    from heliograph.apps.gateway.config.settings import DEFAULT, GATEWAY, format_reference
-    from heliograph.apps.gateway.config_warnings import doubled, incomplete_meters
-    from heliograph.apps.gateway.device_assignment import Sharing, owner, weight
+    from heliograph.apps.gateway.config.settings import DEFAULT, format_reference
+    from heliograph.apps.gateway.config_warnings import doubled
+    from heliograph.apps.gateway.device_assignment import weight
     from heliograph.apps.gateway.export_settings import check_export
     from heliograph.apps.gateway.gateway import Gateway
 
 __all__ = [
     "DEFAULT",
-    "GATEWAY",
-    "Alarm",
-    "Alarms",
     "Cluster",
     "DeviceConfig",
     "Gateway",
     "GatewayConfig",
     "Group",
-    "Otlp",
-    "Sharing",
     "check_export",
     "doubled",
     "format_reference",
-    "incomplete_meters",
     "load",
-    "owner",
     "weight",
 ]

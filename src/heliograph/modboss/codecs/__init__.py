@@ -10,8 +10,8 @@ fixes: a negative `signed_int` is encoded as two's complement, and `unsigned_int
 """
 
 from heliograph.modboss.codecs.arrays import Array
-from heliograph.modboss.codecs.base import Codec, Endian, RegisterCodec
-from heliograph.modboss.codecs.bits import BitField, Bits, Boolean, Raw
+from heliograph.modboss.codecs.base import Codec, RegisterCodec
+from heliograph.modboss.codecs.bits import BitField, Bits, Raw
 from heliograph.modboss.codecs.codec_lookup import (
     CODEC_OPTIONS,
     NAMES,
@@ -20,57 +20,38 @@ from heliograph.modboss.codecs.codec_lookup import (
     array,
     codec,
 )
-from heliograph.modboss.codecs.dates_and_times import Date, DateTime, Timestamp
-from heliograph.modboss.codecs.enums_and_flags import Choice, Enumeration, NamedFlags
+from heliograph.modboss.codecs.dates_and_times import Date
+from heliograph.modboss.codecs.enums_and_flags import Choice, Enumeration
 from heliograph.modboss.codecs.numbers import (
-    Bcd,
     FloatName,
     IntName,
     Number,
     Scale,
-    SignedInt,
-    UnsignedInt,
-    floating,
     integer,
 )
-from heliograph.modboss.codecs.strings import Ascii, Bytes, IPv4, IPv6, Mac, Pad, Utf8, Utf16
+from heliograph.modboss.codecs.strings import IPv4, IPv6
 
 __all__ = [
     "CODEC_OPTIONS",
     "NAMES",
     "Array",
-    "Ascii",
-    "Bcd",
     "BitField",
     "Bits",
-    "Boolean",
-    "Bytes",
     "Choice",
     "Codec",
     "CodecOptionError",
     "Date",
-    "DateTime",
-    "Endian",
     "Enumeration",
     "FloatName",
     "IPv4",
     "IPv6",
     "IntName",
-    "Mac",
-    "NamedFlags",
     "Number",
-    "Pad",
     "Raw",
     "RegisterCodec",
     "Scale",
-    "SignedInt",
-    "Timestamp",
     "UnknownCodecError",
-    "UnsignedInt",
-    "Utf8",
-    "Utf16",
     "array",
     "codec",
-    "floating",
     "integer",
 ]

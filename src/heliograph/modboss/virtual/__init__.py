@@ -25,7 +25,6 @@ from heliograph.modboss.virtual.injected_faults import (
 )
 from heliograph.modboss.virtual.request_log import Request
 from heliograph.modboss.virtual.scripted_values import Script, ramp, sine, steps
-from heliograph.modboss.virtual.serial_line import Line
 from heliograph.modboss.virtual.server import VirtualServer
 from heliograph.modboss.virtual.virtual_device import VirtualDevice
 
@@ -39,7 +38,6 @@ __all__ = [
     "Fault",
     "FaultPlan",
     "Garbage",
-    "Line",
     "Refuse",
     "Request",
     "Reset",

@@ -21,7 +21,6 @@ HookName: TypeAlias = Literal[
     "atexit",
     "os_exit",
     "spawn",
-    "gc",  # has no effect, but released versions accept the name
     "log_fields",
     "log_export",
     "instrumentations",

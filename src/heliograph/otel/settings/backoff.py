@@ -6,7 +6,6 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
-from heliograph._util.aliases import alias, resolve_aliases
 from heliograph._util.backoff import exponential_backoff
 from heliograph._util.randomness import rng
 from heliograph._util.value_objects import ValueObject
@@ -15,7 +14,6 @@ MAX_RETRY_AFTER_S: Final = 300.0
 """Upper limit on the retry delay that a collector can request."""
 
 
-@resolve_aliases
 @dataclass(frozen=True, slots=True, repr=False, eq=False)
 class Backoff(ValueObject):
     """Exponential backoff between export attempts while the collector is unavailable.
@@ -28,9 +26,6 @@ class Backoff(ValueObject):
 
     initial_delay: float = 0.5
     max_delay: float = 5.0
-
-    first: float = alias("initial_delay")
-    longest: float = alias("max_delay")
 
     def after(self, failures: int, asked: float | None = None) -> float:
         """Return the delay in seconds before the next attempt, with ±20% jitter.

@@ -7,7 +7,7 @@ To add a custom source, subclass `Source`.
 """
 
 from heliograph.partisan.discovery.backoff import DiscoveryConfig
-from heliograph.partisan.discovery.dns import DnsSource, Family, SrvSource
+from heliograph.partisan.discovery.dns import DnsSource, SrvSource
 from heliograph.partisan.discovery.kubernetes import KubernetesSource
 from heliograph.partisan.discovery.parsing import parse_source
 from heliograph.partisan.discovery.sources import FileSource, Found, ListSource, Source
@@ -15,7 +15,6 @@ from heliograph.partisan.discovery.sources import FileSource, Found, ListSource,
 __all__ = [
     "DiscoveryConfig",
     "DnsSource",
-    "Family",
     "FileSource",
     "Found",
     "KubernetesSource",

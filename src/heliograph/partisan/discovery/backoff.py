@@ -7,7 +7,6 @@ import math
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from heliograph._util.aliases import alias, resolve_aliases
 from heliograph._util.backoff import exponential_backoff
 from heliograph.partisan.limits import Seconds, store_as_seconds
 
@@ -15,7 +14,6 @@ if TYPE_CHECKING:
     from random import Random
 
 
-@resolve_aliases
 @dataclass(frozen=True, slots=True)
 class DiscoveryConfig:
     """Polling schedule and limits for discovery.
@@ -39,9 +37,6 @@ class DiscoveryConfig:
     """Maximum number of addresses used per poll. A larger result is sampled at random."""
     concurrency: int = 8
     """Maximum number of nodes queried for their names concurrently. Joins are sequential."""
-
-    found: int = alias("max_addresses")
-    at_once: int = alias("concurrency")
 
     def __post_init__(self) -> None:
         store_as_seconds(self, "interval", "backoff", "timeout")

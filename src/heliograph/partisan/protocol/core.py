@@ -11,10 +11,9 @@ member set), `streams_by_peer` (unacknowledged messages) and `monitors_and_calls
 dispatches each input to the responsible component.
 """
 
-from heliograph.partisan.protocol.base_core import CORE_NAMES, NAMES, REFUSED
 from heliograph.partisan.protocol.mesh import Mesh
 
-__all__ = ["CORE_NAMES", "NAMES", "REFUSED", "NodeCore"]
+__all__ = ["NodeCore"]
 
 
 class NodeCore(Mesh):

@@ -9,8 +9,6 @@ from dataclasses import fields
 from datetime import timedelta
 from typing import Any, Final, Self, TypeAlias
 
-from heliograph._util.aliases import Alias
-
 # A dataclass field has one type for its argument and its attribute. With `Any`, type checkers
 # accept a `timedelta` argument, and still check uses of the attribute as an `int`.
 Nanoseconds: TypeAlias = int | Any
@@ -58,9 +56,7 @@ class Timed:
         """
         durations = cls._duration_names()
         for name, value in settings.items():
-            member = getattr(cls, name, None)
-            current_name = member.current_name if isinstance(member, Alias) else name
-            if current_name in durations and not isinstance(value, timedelta | None):
+            if name in durations and not isinstance(value, timedelta | None):
                 settings[name] = round(value * 1e9)
         return cls(**settings)
 

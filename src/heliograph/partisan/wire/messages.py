@@ -392,16 +392,6 @@ class Padded(Message):
     message: Term
 
 
-@message(Where.PAYLOAD, "$heliograph_run")
-class Run(Message):
-    """A batch of messages for one process, numbered consecutively from the frame's number.
-
-    This is a heliograph extension, which is only sent to heliograph nodes.
-    """
-
-    messages: list[Term]
-
-
 @message(Where.PAYLOAD, "$gen_cast")
 class Cast(Message):
     """A `gen_server` cast: a request that gets no reply."""

@@ -11,7 +11,6 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol.broadcast_handlers import MessageCache
 from heliograph.partisan.protocol.overlay import interface as on
 from heliograph.partisan.protocol.overlay.hyparview import HyParView
 from heliograph.partisan.protocol.overlay.scamp import ScampConfig, ScampV1, ScampV2
@@ -22,6 +21,7 @@ from heliograph.partisan.protocol.plumtree import Plumtree, PlumtreeConfig
 from heliograph.partisan.wire import Atom, messages
 from heliograph.partisan.wire.messages import Disconnection, Message
 from tests.partisan.protocol.overlay.support import node_spec
+from tests.support.message_cache import MessageCache
 
 ME = node_spec(0)
 PEERS = [node_spec(number) for number in range(12)]

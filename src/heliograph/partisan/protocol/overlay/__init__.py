@@ -1,6 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
 """Overlays: sans-I/O state machines that decide which nodes connect to each other."""
-
-from heliograph._util import module_aliases
-
-module_aliases.register(__name__)

@@ -180,29 +180,6 @@ class NodeHistory:
         del self.departed[name]
         return False
 
-    # --- former names, for backward compatibility ---
-
-    part = allocate_disconnect_id
-    remind = repeat_disconnect_id
-    heard = last_received_id
-    lose = record_failure
-    met = record_alive
-    returned = record_reconnect
-    joined = record_join
-    avoids = should_ignore
-
-    def knows(self, name: Atom, repeated: Disconnection) -> bool:
-        """Call `is_current_id`, which has replaced this method."""
-        return self.is_current_id(name, repeated)
-
-    def hear(self, name: Atom, number: Disconnection) -> bool:
-        """Call `record_received_id`, which has replaced this method."""
-        return self.record_received_id(name, number)
-
-    def depart(self, name: Atom, of: int, epoch: int, now: int) -> None:
-        """Call `record_departure`, which has replaced this method."""
-        self.record_departure(name, of, epoch, now)
-
 
 def insert_bounded(table: dict[Atom, _Value], name: Atom, value: _Value, limit: int) -> None:
     """Insert an item as the newest, evicting the oldest one beyond `limit`."""
@@ -210,13 +187,3 @@ def insert_bounded(table: dict[Atom, _Value], name: Atom, value: _Value, limit: 
     table[name] = value
     if len(table) > limit:
         del table[next(iter(table))]
-
-
-# --- former names, for backward compatibility ---
-
-Past = NodeHistory
-
-
-def keep(remembered: dict[Atom, _Value], name: Atom, kept: _Value, limit: int) -> None:
-    """Call `insert_bounded`, which has replaced this function."""
-    insert_bounded(remembered, name, kept, limit)

@@ -224,17 +224,6 @@ class Probes:
                 return [_announce(views, spec)]
         return []
 
-    # --- former names, for backward compatibility ---
-
-    heard = on_response
-    neighbor_lost = on_neighbor_lost
-    unreachable = on_unreachable
-    answered = on_shuffle_reply
-    fired = on_probe_timer
-    alone = rejoin_if_isolated
-    recalled = choose_acquaintances
-    resumed = resume_sweep
-
 
 def _announce(views: Neighborhood, spec: NodeSpec) -> Effect:
     """Send a shuffle with a TTL of 0, which the receiver answers instead of forwarding."""
