@@ -44,7 +44,7 @@ def test_failure_is_printed_as_json(
     document = json.loads(result.stdout)
     assert (result.exit_code, plain.exit_code) == (code, code)
     assert document.pop("errors")[0].count(error) == 1
-    assert document == {"version": 1, "command": command, "kind": "error", "exit_code": code}
+    assert document == {"version": 2, "command": command, "kind": "error", "exit_code": code}
     assert (plain.stdout, plain.stderr) == ("", result.stderr)
     assert error in result.stderr
 

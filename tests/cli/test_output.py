@@ -78,7 +78,7 @@ def test_json_ignores_force_color(
 
     assert not output.rich
     assert json.loads(capsys.readouterr().out) == {
-        "version": 1,
+        "version": 2,
         "command": "catalog x",
         "name": "Käse",
     }

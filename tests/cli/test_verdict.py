@@ -122,7 +122,7 @@ def test_failed_command_fails_the_run(shop: Path) -> None:
     listening, report = map(json.loads, run.stdout.splitlines())
     assert listening["kind"] == "listening"
     assert report["result"] == "failed"
-    assert report["trouble"] == [f"`{sys.executable} failing.py` exited with status 3"]
+    assert report["run_errors"] == [f"`{sys.executable} failing.py` exited with status 3"]
     assert "said" in run.stderr
     assert run.returncode == ExitCode.FINDINGS
 

@@ -71,7 +71,7 @@ def run_cli_json(run_cli: RunCli) -> Callable[..., Any]:
         result = run_cli(*arguments, "--json")
         assert result.exit_code == code
         document = json.loads(result.stdout)
-        assert document["version"] == 1
+        assert document["version"] == 2
         return document
 
     return run

@@ -100,7 +100,7 @@ def show(ctx: click.Context, directory: str, journal: str | None, output: Output
         stores = inspect_buffer(directory, journal)
     summaries = [_summarize(store, earlier.get(store.number)) for store in stores]
     if output.json:
-        output.document({"folder": directory, "stores": summaries})
+        output.document({"directory": directory, "stores": summaries})
     else:
         _print_table(output, summaries)
         _print_advice(output, directory, stores)

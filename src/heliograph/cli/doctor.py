@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -50,7 +51,7 @@ def doctor(ctx: click.Context, file: str | None, timeout: float, output: Output)
     findings = list(examine(file, timeout=timeout))
     failed = sum(finding.status == "failed" for finding in findings)
     if output.json:
-        documents = [finding.document() for finding in findings]
+        documents = [asdict(finding) for finding in findings]
         output.document({"failed": failed, "findings": documents})
     else:
         output.table(("", "topic", "subject", "found"), map(_format_row, findings))

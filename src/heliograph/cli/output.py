@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from rich.console import Console, RenderableType
 
 
-JSON_VERSION: Final = 1
+JSON_VERSION: Final = 2
 """The version in every JSON document. It is incremented when a key is removed or changed."""
 
 _SEPARATORS_TO_SPACES: Final = str.maketrans({"\t": " ", "\n": " ", "\r": " "})

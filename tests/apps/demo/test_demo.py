@@ -49,9 +49,9 @@ def report(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Any]:
 
 
 def test_every_check_passes(report: dict[str, Any]) -> None:
-    assert [check for check in report["promises"] if check["kept"] is not True] == []
-    assert report["kept"] is True
-    assert len(report["promises"]) == 10
+    assert [check for check in report["checks"] if check["passed"] is not True] == []
+    assert report["passed"] is True
+    assert len(report["checks"]) == 10
 
 
 def test_devices_move_within_five_seconds_and_are_not_polled_twice(report: dict[str, Any]) -> None:

@@ -285,7 +285,7 @@ def test_one_gateway_that_polls_everything_has_not_shared_the_devices() -> None:
 def test_data_that_is_still_queued_at_exit_fails_the_delivery_check() -> None:
     scene = create_scene()
     for name in NAMES:
-        export = {"traces": {"exported": 5, "queued": 2, "dropped": {}, "away": False}}
+        export = {"traces": {"exported": 5, "queued": 2, "dropped": {}, "unavailable": False}}
         scene.handle_log_line(name, {"kind": "summary", "export": export})
 
     assert not check_results(scene)["dropped"]

@@ -83,6 +83,6 @@ def fake_gateway(
     port = free_port()
     sections["health"] = f"127.0.0.1:{port}"
     loaded = describe_loaded(load(write_config(directory, **sections)))
-    body = json.dumps({"devices": {}, "loaded": loaded, **status})
+    body = json.dumps({"devices": {}, "failures": [], "loaded": loaded, **status})
     with http_server(body.encode(), port=port):
         yield sections

@@ -15,6 +15,7 @@ from tests.apps.doctor.support import (
     boiler_at,
     diagnose,
     fake_gateway,
+    http_server,
     write_config,
 )
 from tests.support.cli import RunCli, run_cli, run_cli_json, workdir
@@ -37,7 +38,7 @@ def test_installation_is_checked_without_a_file(
     topics = {finding["topic"] for finding in document["findings"]}
     assert topics == {"python", "package", "extra", "library"}
     (celery,) = [finding for finding in document["findings"] if finding["subject"] == "celery"]
-    assert "opentelemetry-instrumentation-celery" in celery["mend"]
+    assert "opentelemetry-instrumentation-celery" in celery["fix"]
 
 
 @pytest.mark.medium
@@ -96,9 +97,18 @@ def test_warnings_and_incomplete_checks_are_counted_but_exit_with_0(
 def test_every_failure_of_a_running_gateway_is_reported(
     tmp_path: Path, part: str, topic: str
 ) -> None:
-    status = {"troubles": [{"part": part, "about": "subject", "failure": "broken; repair it"}]}
+    status = {"failures": [{"part": part, "about": "subject", "failure": "broken; repair it"}]}
     with fake_gateway(tmp_path, status) as sections:
         findings = diagnose(tmp_path, topic, **sections)
 
     text = "the running gateway reports: broken"
     assert findings[-1] == Finding(topic, "subject", "failed", text, "repair it")
+
+
+def test_failures_of_a_gateway_from_an_earlier_release_are_unchecked(tmp_path: Path) -> None:
+    port = free_port()
+    with http_server(b'{"devices": {}, "troubles": []}', port=port):
+        [finding] = diagnose(tmp_path, "gateway", health=f"127.0.0.1:{port}")
+
+    assert not finding.checked
+    assert finding.fix == "restart the gateway"

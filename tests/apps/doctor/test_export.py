@@ -79,7 +79,7 @@ class TestCollector:
         assert (finding.status, finding.checked) == ("absent", True)
 
     def test_export_from_the_gateways_environment_is_reported(self, tmp_path: Path) -> None:
-        status = {"export": {"logs": {"away": True, "error": "HTTP status 503"}}}
+        status = {"export": {"logs": {"unavailable": True, "error": "HTTP status 503"}}}
         with fake_gateway(tmp_path, status) as sections:
             direct, reported = diagnose(tmp_path, "collector", **sections)
 
@@ -159,7 +159,9 @@ class TestDiskBuffer:
 
     def test_buffer_of_a_service_is_not_written_to(self, tmp_path: Path, otlp) -> None:
         directory = str(tmp_path / "state" / "gateway.kept")
-        with fake_gateway(tmp_path, {"kept": {"folder": directory}}, otlp=otlp) as sections:
+        with fake_gateway(
+            tmp_path, {"disk_buffer": {"directory": directory}}, otlp=otlp
+        ) as sections:
             (running,) = diagnose(tmp_path, "store", **sections)
             (edited,) = diagnose(tmp_path, "store", **sections, disk_buffer={"directory": "new"})
 
@@ -172,8 +174,8 @@ class TestDiskBuffer:
     def test_failure_of_the_running_gateway_replaces_the_ok(self, tmp_path: Path, otlp) -> None:
         directory = str(tmp_path / "gateway.kept")
         status = {
-            "kept": {"folder": directory},
-            "troubles": [{"part": "store", "about": directory, "failure": "Read-only"}],
+            "disk_buffer": {"directory": directory},
+            "failures": [{"part": "store", "about": directory, "failure": "Read-only"}],
         }
         with fake_gateway(tmp_path, status, otlp=otlp) as sections:
             (finding,) = diagnose(tmp_path, "store", **sections)

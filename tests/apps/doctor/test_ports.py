@@ -66,7 +66,7 @@ def test_address_of_another_machine_fails(tmp_path: Path, monkeypatch: pytest.Mo
 
 def test_port_that_the_running_gateway_cannot_bind_fails(tmp_path: Path) -> None:
     address = f"127.0.0.1:{free_port()}"
-    status = {"troubles": [{"part": "page", "about": address, "failure": "address already in use"}]}
+    status = {"failures": [{"part": "page", "about": address, "failure": "address already in use"}]}
     with fake_gateway(tmp_path, status, page=address) as sections:
         health, page = diagnose(tmp_path, "port", **sections)
 

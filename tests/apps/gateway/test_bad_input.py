@@ -51,7 +51,7 @@ def failures(fleet: Fleet) -> dict[str, str]:
     """Return the failures that the health endpoint reports, by component."""
     status, state = fleet.get(GATEWAY_NAME, "/readyz")
     assert status == 200
-    return {problem["part"]: problem["failure"] for problem in state["troubles"]}
+    return {problem["part"]: problem["failure"] for problem in state["failures"]}
 
 
 def wait_for_polls(fleet: Fleet) -> None:
@@ -81,7 +81,7 @@ async def test_unreachable_peer_is_reported_once_until_it_joins(tmp_path: Path) 
             polls = len(device.requests)
             await asyncio.sleep(10)
             assert len(device.requests) >= polls + 90
-            [problem] = (await gateway.health())["troubles"]
+            [problem] = (await gateway.health())["failures"]
             assert problem["part"] == "peer"
             assert f"could not join {peer} at {address}" in problem["failure"]
 
@@ -89,7 +89,7 @@ async def test_unreachable_peer_is_reported_once_until_it_joins(tmp_path: Path) 
             async with run_gateway(tmp_path / "peer", peer_config):
                 await events.until("gateway.part.recovered", metadata=part, timeout=60)
                 assert events.names.count("gateway.part.failing") == 1
-                assert (await gateway.health())["troubles"] == []
+                assert (await gateway.health())["failures"] == []
 
 
 @pytest.mark.slow

@@ -302,9 +302,9 @@ async def test_reload_with_an_inaccessible_path_keeps_the_gateway_running(tmp_pa
         gateway.config["disk_buffer"] = {"directory": path}
         gateway.config["mqtt"] = {"broker": "mqtts://127.0.0.1:1", "ca_file": path}
         gateway.reload()
-        health = await gateway.wait_for_health(lambda health: health["troubles"])
+        health = await gateway.wait_for_health(lambda health: health["failures"])
 
-    [problem] = health["troubles"]
+    [problem] = health["failures"]
     assert "mqtt.ca_file" in problem["failure"]
 
 
@@ -317,7 +317,7 @@ async def test_unexpected_exception_while_reloading_keeps_the_configuration(tmp_
     async with gateway_with_device(tmp_path, SCHEMA) as (gateway, _):
         monkeypatch.setattr("heliograph.apps.gateway.gateway.load", fail)
         gateway.reload()
-        health = await gateway.wait_for_health(lambda health: health["troubles"])
+        health = await gateway.wait_for_health(lambda health: health["failures"])
 
-    assert health["troubles"][0]["failure"] == "RuntimeError: unexpected"
+    assert health["failures"][0]["failure"] == "RuntimeError: unexpected"
     assert health["devices"]["pump"]["state"] == "ok"

@@ -665,8 +665,8 @@ async def test_reload_rejects_an_invalid_collector_url(tmp_path: Path) -> None:
     async with run_gateway(tmp_path, {"devices": {}}) as gateway:
         gateway.config["otlp"] = {"endpoint": "http://127.0.0.1:43l8"}
         gateway.reload()
-        health = await gateway.wait_for_health(lambda health: health["troubles"])
-    assert "not a valid URL" in health["troubles"][0]["failure"]
+        health = await gateway.wait_for_health(lambda health: health["failures"])
+    assert "not a valid URL" in health["failures"][0]["failure"]
 
 
 @pytest.mark.medium

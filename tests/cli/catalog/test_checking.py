@@ -200,7 +200,7 @@ class TestCheck:
         [fault] = document["faults"]
         assert (fault["file"], fault["line"], fault["column"]) == ("bad.yaml", 6, 11)
         assert fault["message"].startswith("unknown type 'strng'")
-        assert fault["mend"] == "did you mean 'string' or 'string[]'?"
+        assert fault["fix"] == "did you mean 'string' or 'string[]'?"
         [finding] = document["findings"]
         assert finding["message"].startswith("attribute name 'Bad.Name' violates")
         assert {**finding, "message": ""} == {
@@ -344,7 +344,7 @@ class TestDiff:
         edit("new.yaml", ("brief: A shop", "brief: Shop"))
 
         assert run_cli_json("catalog", "diff", "shop.yaml", "new.yaml") == {
-            "version": 1,
+            "version": 2,
             "command": "catalog diff",
             "impact": "patch",
             "old_version": "1.0.0",

@@ -29,7 +29,7 @@ def test_starter_is_written_to_the_output_directory(run_cli: RunCli, workdir: Pa
 
 def test_json_output_has_the_path(run_cli_json: Callable[..., Any]) -> None:
     assert run_cli_json("catalog", "new", "store") == {
-        "version": 1,
+        "version": 2,
         "command": "catalog new",
         "path": "store.yaml",
     }

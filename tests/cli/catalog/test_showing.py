@@ -197,7 +197,7 @@ def test_headings_are_bold_in_a_terminal(run_cli: RunCli, monkeypatch: pytest.Mo
 def test_json_output_describes_an_event(run_cli_json: Callable[..., Any]) -> None:
     document = run_cli_json("catalog", "show", "shop.order.made", "shop.yaml")
 
-    assert document["asked"] == "shop.order.made"
+    assert document["requested_name"] == "shop.order.made"
     assert document["name"] == "shop.order.placed"
     assert document["aliases"] == ["shop.order.made"]
     assert [event["name"] for event in document["events"]] == ["shop.order.placed"]

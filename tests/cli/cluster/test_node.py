@@ -32,7 +32,7 @@ class NodeProcess:
         assert self.process.stdout is not None
         for line in self.process.stdout:
             document: dict[str, Any] = json.loads(line)
-            assert document["version"] == 1
+            assert document["version"] == 2
             assert document["command"] == "cluster node"
             if document["kind"] == kind and data.items() <= document.items():
                 return document
@@ -105,7 +105,7 @@ def test_two_nodes_join_exchange_messages_and_leave() -> None:
             two.write_line("leave")
             two.read_until("left", node="py2@127.0.0.1")
             assert two.read_until("summary") == {
-                "version": 1,
+                "version": 2,
                 "command": "cluster node",
                 "kind": "summary",
                 "messages": 1,

@@ -144,7 +144,7 @@ def test_scan_lists_the_responding_units(run_cli: RunCli, run_cli_json: Callable
     )
     assert "--timeout" in result.stderr
     assert "--timeout" not in empty.stderr, "the gateway has reported both units as absent"
-    assert document["asked"] == 9
+    assert document["scanned"] == 9
     assert document["units"][1] == {"unit": 2, "values": None, "error": "illegal_data_address"}
     assert (empty.stdout, empty.exit_code) == ("", ExitCode.FINDINGS)
 

@@ -169,7 +169,7 @@ def _check_delivery(scene: Observations) -> Check:
         text = "Not every gateway has reported yet what it delivered"
     elif dropped := sum(sum(export["dropped"].values()) for export in exports):
         text = f"The gateways dropped {dropped} spans, metric points or log events"
-    elif any(export.get("away") for export in exports):
+    elif any(export.get("unavailable") for export in exports):
         text = "The collector could not be reached"
     elif queued := sum(export.get("queued", 0) for export in exports):
         text = f"The gateways stopped with {queued} spans, metric points or log events unsent"

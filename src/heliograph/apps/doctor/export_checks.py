@@ -87,7 +87,7 @@ def check_collector(
         yield Finding("collector", "none", "absent", "nothing is exported", fix)
 
     for name, export in status.exports.items():
-        if export.get("away"):
+        if export.get("unavailable"):
             text = f"the running gateway can't export them: {export.get('error', 'see its log')}"
             yield Finding("collector", name, "failed", text)
 
@@ -117,7 +117,7 @@ def _check_destination(signal: Signal, destination: Destination) -> Finding:
 def check_disk_buffer(config: GatewayConfig, status: GatewayStatus) -> Iterator[Finding]:
     """Check that the disk buffer is writable, and report its backlog and any dropped data."""
     disk_buffer = config.disk_buffer
-    running_directory = status.disk_buffer.get("folder")
+    running_directory = status.disk_buffer.get("directory")
     if disk_buffer is None:
         if is_exported(config):
             fix = "remove disk_buffer: false"

@@ -11,8 +11,8 @@ Every check follows two rules:
 from __future__ import annotations
 
 import time
-from dataclasses import asdict, dataclass, field
-from typing import Any, Literal, TypeAlias
+from dataclasses import dataclass, field
+from typing import Literal, TypeAlias
 
 Status: TypeAlias = Literal["ok", "absent", "failed"]
 """`absent` marks a missing optional part, a warning, or a check that couldn't be completed."""
@@ -39,12 +39,6 @@ class Finding:
     text: str
     fix: str = ""
     checked: bool = field(default=True, kw_only=True)
-
-    def document(self) -> dict[str, Any]:
-        """Return the finding as a JSON-serializable dict, in which `fix` has the key `mend`."""
-        document = asdict(self)
-        document["mend"] = document.pop("fix")
-        return document
 
 
 def unchecked(topic: str, subject: str, text: str, fix: str = "") -> Finding:

@@ -35,6 +35,7 @@ class GatewayStatus:
 
     Attributes:
         running: Whether a gateway responded.
+        is_outdated: Whether it runs an earlier release, whose failures have other keys.
         file: The path of the file that the gateway runs, or None if it doesn't report one.
         runs_same_file: Whether that is the file under examination.
         listeners: The addresses that the gateway is configured to listen on, with their keys.
@@ -49,6 +50,7 @@ class GatewayStatus:
     """
 
     running: bool = False
+    is_outdated: bool = False
     file: str | None = None
     runs_same_file: bool = False
     listeners: Sequence[str] = ()
@@ -81,6 +83,7 @@ def _parse_status(document: Mapping[str, Any], config: GatewayConfig) -> Gateway
     loaded = document.get("loaded", {})
     return GatewayStatus(
         running=True,
+        is_outdated="failures" not in document,
         file=loaded.get("file"),
         runs_same_file=loaded.get("file") == os.path.realpath(config.path),
         listeners=loaded.get("listeners", ()),
@@ -91,10 +94,10 @@ def _parse_status(document: Mapping[str, Any], config: GatewayConfig) -> Gateway
         nodes=document.get("nodes", {}),
         failures=[
             ComponentFailure(entry["part"], entry["about"], entry["failure"])
-            for entry in document.get("troubles", ())
+            for entry in document.get("failures", ())
         ],
         exports=document.get("export", {}),
-        disk_buffer=document.get("kept", {}),
+        disk_buffer=document.get("disk_buffer", {}),
     )
 
 

@@ -85,7 +85,7 @@ def fault(problem: FileProblem) -> dict[str, Any]:
     return {
         **_serialize_location(problem.where),
         **_serialize_attributes(problem, "path", "message"),
-        "mend": problem.fix,
+        "fix": problem.fix,
     }
 
 

@@ -118,7 +118,7 @@ def _document(catalog: Catalog, selection: _Selection) -> dict[str, Any]:
 
     aliases = [old for old, new in catalog.aliases.items() if new == selection.name]
     return {
-        "asked": selection.requested_name,
+        "requested_name": selection.requested_name,
         "name": selection.name,
         "aliases": aliases,
         "events": [entries.event(event) for event in selection.events],

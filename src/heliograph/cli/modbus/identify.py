@@ -149,7 +149,7 @@ def _as_json(result: Identification) -> dict[str, Any]:
     return {
         "unit": result.unit,
         "sunspec": result.sunspec,
-        "says": result.device_identification,
+        "device_identification": result.device_identification,
         "candidates": [
             {
                 "profile": candidate.profile.name,

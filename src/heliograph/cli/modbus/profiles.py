@@ -87,7 +87,7 @@ def _show(output: Output, profile: Profile) -> None:
 def _as_json(profile: Profile) -> dict[str, Any]:
     return {
         "name": profile.name,
-        "also": list(profile.aliases),
+        "aliases": list(profile.aliases),
         "device": profile.device,
         "kind": profile.kind,
         "tried_on": profile.tried_on,

@@ -83,7 +83,7 @@ def scan(
 
     timeouts = asyncio.run(run())
     if output.json:
-        output.document({"url": str(transport), "asked": len(ids), "units": results})
+        output.document({"url": str(transport), "scanned": len(ids), "units": results})
     elif output.rich:
         output.table(("unit", "answer"), [_format_result(result).split("\t") for result in results])
     output.note(f"{plural(len(results), 'unit')} responded")

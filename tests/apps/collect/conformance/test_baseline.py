@@ -30,7 +30,7 @@ def test_baseline_round_trips_and_ignores_comments(tmp_path: Path) -> None:
     )  # with a BOM, as some Windows editors save it
     outcome = conclude(validator, strict=True, known=read_baseline(file) or ())
 
-    assert (outcome.result, outcome.findings, len(outcome.known)) == ("passed", (), 2)
+    assert (outcome.result, outcome.findings, len(outcome.baselined)) == ("passed", (), 2)
     assert outcome.stale_baseline == ("missing_span span gone",)
 
 

@@ -300,8 +300,8 @@ async def test_reload_disconnects_only_the_clients_of_removed_addresses(tmp_path
 @virtual_time
 async def test_port_in_use_is_reported_as_a_problem(tmp_path, plant):
     async with serving(tmp_path, plant, listen=plant.url.partition("//")[2]) as (_, gateway):
-        troubles = await async_wait_until(lambda: gateway.gateway.state()["troubles"])
-        assert [problem["part"] for problem in troubles] == ["serve"]
+        failures = await async_wait_until(lambda: gateway.gateway.state()["failures"])
+        assert [problem["part"] for problem in failures] == ["serve"]
 
 
 @pytest.mark.medium

@@ -29,7 +29,7 @@ class Outcome:
     result: Result
     """`nothing` if no telemetry that could be validated was received."""
     findings: tuple[VerdictFinding, ...]
-    known: tuple[VerdictFinding, ...] = ()
+    baselined: tuple[VerdictFinding, ...] = ()
     stale_baseline: tuple[str, ...] = ()
     """Baseline entries that no longer match a finding. It is empty unless the run is complete."""
     is_complete: bool = True
@@ -120,7 +120,9 @@ def conclude(
     return Outcome(
         result=result,
         findings=new_findings,
-        known=tuple(finding for finding in findings if normalize_key(finding.key) in known_keys),
+        baselined=tuple(
+            finding for finding in findings if normalize_key(finding.key) in known_keys
+        ),
         stale_baseline=tuple(sorted(unmatched))
         if is_complete and not (filtered or lost_count)
         else (),
@@ -233,7 +235,7 @@ def _summary(outcome: Outcome) -> Line:
     if outcome.result == "nothing":
         hint = f": {counts} arrived, but nothing that the catalog covers."
         return [("Nothing to validate", "bold red"), (hint, "")]
-    known = f" and {len(outcome.known)} known" if outcome.known else ""
+    known = f" and {len(outcome.baselined)} known" if outcome.baselined else ""
     totals = f": {plural(len(outcome.findings), 'finding', 'findings')}{known} in {counts}."
     if outcome.result == "failed":
         return [("Telemetry failed", "bold red"), (totals, "")]
@@ -252,11 +254,11 @@ def outcome_to_json(outcome: Outcome) -> dict[str, Any]:
     return {
         "result": outcome.result,
         "findings": [_finding_to_json(finding) for finding in outcome.findings],
-        "known": [finding.key for finding in outcome.known],
-        "gone": list(outcome.stale_baseline),
-        "left_out": outcome.omitted_count,
+        "baselined": [finding.key for finding in outcome.baselined],
+        "stale_baseline": list(outcome.stale_baseline),
+        "omitted_count": outcome.omitted_count,
         "signals": [_signal_to_json(expected) for expected in outcome.signals],
-        "trouble": list(outcome.run_errors),
+        "run_errors": list(outcome.run_errors),
         **{kind: outcome.received.get(kind, 0) for kind in ("spans", "points", "logs")},
         "refused": {str(status): outcome.refused[status] for status in sorted(outcome.refused)},
     }

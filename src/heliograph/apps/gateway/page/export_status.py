@@ -97,7 +97,9 @@ class ExportStatusReporter:
 
     def _export_summary(self, exports: Mapping[str, Any]) -> dict[str, Any]:
         errors = [
-            signal.get("error") or "no response" for signal in exports.values() if signal["away"]
+            signal.get("error") or "no response"
+            for signal in exports.values()
+            if signal["unavailable"]
         ]
         self._sent = max(self._sent, sum(signal["exported"] for signal in exports.values()))
         summary: dict[str, Any] = {
