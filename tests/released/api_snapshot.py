@@ -1,30 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Describe heliograph's public interface, and find breaking changes since a release.
+"""Describe heliograph's documented interface, and find breaking changes since a release.
 
-The description comes from the running package, because callers don't care where a name is defined.
-It covers the names, arguments and base classes of the Python modules, the commands and their
-options, the catalogs' events and metrics, and the extras and entry points.
+The description covers the documented names with their arguments, members and base classes, the
+commands and their options, the catalogs' events and metrics, and the extras and entry points. The
+comparison reads only the running package, so deleting a page of the manual can't hide a break.
 
-`releases.py` runs this module with an earlier release's heliograph, so it must only import what
-every release has, and nothing from `tests`.
+`releases.py` runs this module with a release's heliograph, so it must not import test utilities.
 """
 
 from __future__ import annotations
 
-import builtins
 import enum
 import importlib
 import inspect
 import json
-import re
+import pkgutil
 import sys
 from collections.abc import Container, Iterable, Iterator, Mapping
-from contextlib import chdir, redirect_stdout
+from contextlib import chdir, redirect_stdout, suppress
 from importlib import metadata
 from inspect import Parameter, Signature
 from io import StringIO
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import click
@@ -32,6 +29,13 @@ import click
 from heliograph.catalog import load
 from heliograph.cli import main
 from heliograph.cli.root import root
+from tests.released.documented_names import (
+    Entry,
+    find_documented_members,
+    find_entries,
+    list_members,
+    read_unlisted,
+)
 
 CATALOGS = ("heliograph", "modboss", "partisan", "gateway", "hw")
 
@@ -53,6 +57,17 @@ JSON_COMMANDS = (
     "modbus diff ../written/dump-by-schema.json ../written/dump-by-range.json",
 )
 
+PROTOCOL_METHODS = (
+    "__aenter__",
+    "__aiter__",
+    "__await__",
+    "__call__",
+    "__enter__",
+    "__getitem__",
+    "__iter__",
+    "__len__",
+)
+
 VARIADIC_KINDS = {Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD}
 POSITIONAL_KINDS = {Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD}
 
@@ -64,74 +79,93 @@ Description = dict[str, Any]
 
 
 def describe_interface(source_tree: Path) -> Description:
-    """Describe the public interface of the installed heliograph.
+    """Describe the documented interface of the installed heliograph.
 
     Args:
-        source_tree: The source from which it was installed. Its API reference determines which
-            modules are public. Earlier records cover the modules that it no longer lists.
+        source_tree: The source from which it was installed, with its manual.
     """
-    listed: set[str] = set()
-    for page in (source_tree / "docs" / "reference").rglob("*.md"):
-        listed.update(re.findall(r"module:: ([\w.]+)", page.read_text("utf-8")))
-    if not listed:
-        raise ValueError(f"the API reference in {source_tree} has no module directives")
-    catalogs = [name for name in CATALOGS if (source_tree / "catalogs" / f"{name}.yaml").exists()]
+    entries = find_entries(source_tree)
+    unlisted = read_unlisted(source_tree)
+    values = {
+        f"{entry.module}:{entry.name}": resolve(entry.module, entry.name) for entry in entries
+    }
+    modules: Description = {}
+    for entry in entries:
+        modules.setdefault(entry.module, {})[entry.name] = describe_entry(entry, values, unlisted)
     return {
-        "modules": {name: describe_module(name) for name in sorted(listed)},
+        "modules": modules,
         "commands": dict(describe_commands(root, "heliograph")),
-        "catalogs": {name: describe_catalog(name) for name in catalogs},
+        "catalogs": {name: describe_catalog(name) for name in CATALOGS},
         "package": describe_package(),
     }
 
 
-def describe_module(module_name: str) -> Description:
-    """Describe each name in a module's `__all__`."""
+def resolve(module_name: str, name: str) -> Any:
+    """Return what `from module_name import name` imports."""
     module = importlib.import_module(module_name)
-    return {name: describe_export(module, name) for name in getattr(module, "__all__", ())}
+    if hasattr(module, name) or not hasattr(module, "__path__"):
+        return getattr(module, name)
+    return importlib.import_module(f"{module_name}.{name}")
 
 
-def describe_export(module: ModuleType, name: str) -> Description | str | None:
-    """Return a class's signature, bases and members, a function's signature, or else None."""
-    value = getattr(module, name)
+def describe_entry(
+    entry: Entry, values: Mapping[str, object], unlisted: Mapping[str, set[str]]
+) -> Description | str | None:
+    """Return a class's signature, bases and members, a function's signature, or else None.
+
+    Args:
+        entry: The name to describe.
+        values: All documented objects, by `module:name`.
+        unlisted: The parameters and attributes to omit, by function or class.
+    """
+    value = resolve(entry.module, entry.name)
+    omitted = unlisted.get(entry.name, set())
+    call = format_signature(value, omitted) if entry.shows_signature else None
     if not inspect.isclass(value):
-        return format_signature(value) if callable(value) else None
+        return call
     members = {
-        member: format_member_signature(value, member)
-        for member in dir(value)
-        if not member.startswith("_")
+        member: format_member_signature(value, member, unlisted.get(f"{entry.name}.{member}", ()))
+        for member in sorted(find_documented_members(entry, value) - omitted)
     }
-    return {"call": format_signature(value), "bases": find_bases(module, name), "members": members}
+    members |= {
+        method: None
+        for method in PROTOCOL_METHODS
+        if inspect.isfunction(inspect.getattr_static(value, method, None))
+    }
+    return {"call": call, "bases": find_bases(value, values), "members": members}
 
 
-def find_bases(module: ModuleType, class_name: str) -> list[str]:
-    """Return the base classes that are either built in or exported by the same module."""
-    mro = getattr(module, class_name).__mro__
-    bases = [base.__name__ for base in mro[1:-1] if base.__module__ == "builtins"]
-    for name in module.__all__:
-        value = getattr(module, name)
-        if name != class_name and inspect.isclass(value) and value in mro:
-            bases.append(name)
-    return bases
+def find_bases(owner: type, values: Mapping[str, object]) -> list[str]:
+    """Return the base classes that are either built in or among `values`, as `module:name`."""
+    names = []
+    for base in owner.__mro__[1:-1]:
+        if base.__module__ == "builtins":
+            names.append(f"builtins:{base.__name__}")
+        names += [name for name, value in values.items() if value is base]
+    return names
 
 
-def format_member_signature(owner: type, name: str) -> str | None:
+def format_member_signature(owner: type, name: str, omitted: Container[str] = ()) -> str | None:
     """Return the signature of a method, or None if the member is not a method."""
-    member = inspect.getattr_static(owner, name)
+    member = inspect.getattr_static(owner, name, None)
     if isinstance(member, classmethod | staticmethod):
         member = member.__func__
-    return format_signature(member) if inspect.isroutine(member) else None
+    return format_signature(member, omitted) if inspect.isroutine(member) else None
 
 
-def format_signature(function: Any) -> str | None:
-    """Return a callable's parameters in `lambda` syntax, with `...` for every default."""
+def format_signature(function: Any, omitted: Container[str] = ()) -> str | None:
+    """Return a callable's public parameters in `lambda` syntax, with `...` for every default."""
     try:
         signature = inspect.signature(function)
     except (TypeError, ValueError):
         return None
     parameters = []
-    for parameter in signature.parameters.values():
-        default = Parameter.empty if parameter.default is Parameter.empty else ...
-        parameters.append(Parameter(parameter.name, parameter.kind, default=default))
+    for name, parameter in signature.parameters.items():
+        is_optional = parameter.default is not Parameter.empty
+        if name in omitted or (is_optional and name.startswith("_")):
+            continue
+        default = ... if is_optional else Parameter.empty
+        parameters.append(Parameter(name, parameter.kind, default=default))
     return str(Signature(parameters))[1:-1].replace("Ellipsis", "...")
 
 
@@ -140,6 +174,7 @@ def describe_commands(command: click.Command, path: str) -> Iterator[tuple[str, 
     options = {
         " ".join(sorted([*parameter.opts, *parameter.secondary_opts])): describe_option(parameter)
         for parameter in command.params
+        if not getattr(parameter, "hidden", False)
     }
     yield path, options
     if isinstance(command, click.Group):
@@ -147,7 +182,8 @@ def describe_commands(command: click.Command, path: str) -> Iterator[tuple[str, 
         for name in command.list_commands(context):
             subcommand = command.get_command(context, name)
             assert subcommand is not None
-            yield from describe_commands(subcommand, f"{path} {name}")
+            if not subcommand.hidden:
+                yield from describe_commands(subcommand, f"{path} {name}")
 
 
 def describe_option(parameter: click.Parameter) -> Description:
@@ -263,10 +299,9 @@ def check_catalog(old: Description, new: Description) -> Iterator[str]:
 def check_export(module_name: str, name: str, old: Description | str | None) -> Iterator[str]:
     """Yield the breaking changes of an exported name, as messages to append to that name."""
     try:
-        module = importlib.import_module(module_name)
-        value = getattr(module, name)
-    except (ImportError, AttributeError) as error:
-        yield f": {error}"
+        value = resolve(module_name, name)
+    except (ImportError, AttributeError):
+        yield " is missing"
         return
     if old is None:
         return
@@ -276,16 +311,17 @@ def check_export(module_name: str, name: str, old: Description | str | None) -> 
     if not inspect.isclass(value):
         yield " is not a class"
         return
-    # Up to 0.3.0, the records of devices have the parameters of `__new__`, not the accepted ones.
-    is_unrecorded = old["call"] == "*args, **options" and value.__name__.endswith("Device")
     # An enum's signature depends on the Python version.
-    if not is_unrecorded and not issubclass(value, enum.Enum):
+    if not issubclass(value, enum.Enum):
         yield from check_signature(old["call"], format_signature(value))
     for base in old["bases"]:
-        if not issubclass(value, getattr(module, base, None) or getattr(builtins, base)):
-            yield f" is not a subclass of {base}"
+        # A missing base class is reported under its own name.
+        with suppress(ImportError, AttributeError):
+            if not issubclass(value, pkgutil.resolve_name(base)):
+                yield f" is not a subclass of {base}"
+    members = list_members(value)
     for member, signature in old["members"].items():
-        if not hasattr(value, member) and member not in dir(value):
+        if member not in members:
             yield f".{member} is missing"
         elif signature is not None:
             for problem in check_signature(signature, format_member_signature(value, member)):
@@ -301,7 +337,6 @@ def check_signature(old_signature: str | None, new_signature: str | None) -> Ite
         return
     old = parse_signature(old_signature)
     new = parse_signature(new_signature)
-    old = apply_renames(old, new)
     new_kinds = {parameter.kind for parameter in new.values()}
     for name, parameter in old.items():
         yield from check_parameter(parameter, new.get(name), new_kinds)
@@ -313,24 +348,6 @@ def check_signature(old_signature: str | None, new_signature: str | None) -> Ite
     new_order = list_positional_names(new)[: len(old_order)]
     if new_order != old_order and Parameter.VAR_POSITIONAL not in new_kinds:
         yield f" takes {', '.join(new_order)} where it took {', '.join(old_order)}"
-
-
-def apply_renames(
-    old: Mapping[str, Parameter], new: Mapping[str, Parameter]
-) -> Mapping[str, Parameter]:
-    """Return the old parameters, with new names for those that were renamed compatibly.
-
-    Such a parameter has kept its position, and its former name is still accepted as a keyword.
-    """
-    renames = {}
-    for old_name, new_name in zip(
-        list_positional_names(old), list_positional_names(new), strict=False
-    ):
-        has_alias = old_name in new and new[old_name].kind is Parameter.KEYWORD_ONLY
-        if has_alias and new_name not in old:
-            renames[old_name] = new_name
-    renamed = [parameter.replace(name=renames.get(name, name)) for name, parameter in old.items()]
-    return {parameter.name: parameter for parameter in renamed}
 
 
 def check_parameter(

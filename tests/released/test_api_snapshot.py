@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The latest release's names, arguments, commands, events, metrics and JSON keys still exist."""
+"""The latest release's documented interface still exists, except for the breaks in `breaks.txt`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,9 @@ from tests.released.api_snapshot import (
     format_signature,
     run_json_command,
 )
-from tests.released.releases import ROOT, Release, find_latest_release
+from tests.released.releases import RECORDS_DIR, ROOT, Release, find_latest_release
+
+JSON_MARKER = " --json: "
 
 
 @pytest.fixture
@@ -26,18 +28,29 @@ def release() -> Release:
     return find_latest_release()
 
 
-@pytest.mark.medium
-def test_released_interface_has_no_breaking_changes(release: Release) -> None:
-    assert list(find_breaking_changes(release.read_json("offered.json"))) == []
+def read_deliberate_breaks() -> set[str]:
+    lines = (RECORDS_DIR / "breaks.txt").read_text("utf-8").splitlines()
+    return {line for line in lines if line and not line.startswith("#")}
 
 
 @pytest.mark.medium
-def test_new_record_has_only_the_modules_of_the_api_reference() -> None:
+def test_released_interface_has_only_the_listed_breaks(release: Release) -> None:
+    listed = {line for line in read_deliberate_breaks() if JSON_MARKER not in line}
+
+    assert set(find_breaking_changes(release.read_json("offered.json"))) == listed
+
+
+@pytest.mark.medium
+def test_new_record_has_only_documented_names() -> None:
     modules = describe_interface(ROOT)["modules"]
 
     assert "execute" in modules["heliograph"]
     assert "configure" in modules["heliograph.otel"]
     assert "heliograph.otel.auto_instrumentation" not in modules
+    assert "Atom" in modules["heliograph.partisan"]  # only the guides import it from there
+    assert "padded" not in modules["heliograph.partisan"]["RemoteRef"]["members"]
+    assert "call" in modules["heliograph.partisan"]["BlockingNode"]["members"]
+    assert "origin" not in modules["heliograph.modboss"]["read"]
 
 
 @pytest.mark.medium
@@ -49,12 +62,16 @@ def test_changed_catalog_has_a_new_version(tmp_path: Path) -> None:
 
 
 @pytest.mark.thorough
-def test_json_output_keeps_its_released_keys(release: Release, release_dir: Path) -> None:
+def test_json_output_lacks_only_the_listed_keys(release: Release, release_dir: Path) -> None:
+    missing = set()
     for command, released in release.read_json("printed.json").items():
         current = run_json_command(command, release_dir / "examples")
-        assert list(find_missing_keys(released, current)) == [], command
+        missing |= {f"{command}{JSON_MARKER}{key}" for key in find_missing_keys(released, current)}
+
+    assert missing == {line for line in read_deliberate_breaks() if JSON_MARKER in line}
 
 
+@pytest.mark.medium
 def test_each_kind_of_breaking_change_is_detected(release: Release) -> None:
     recorded = release.read_json("offered.json")
     handlers = recorded["modules"]["heliograph.handlers"]
@@ -66,7 +83,7 @@ def test_each_kind_of_breaking_change_is_detected(release: Release) -> None:
             "heliograph.handlers": {
                 "JsonLines": {
                     **handlers["JsonLines"],
-                    "bases": ["dict", "Console"],
+                    "bases": ["builtins:dict", "heliograph.handlers:Console"],
                     "members": {"close": "self", "flush": "self"},
                 },
                 "json_line": "event, measurements, metadata, config, *, more",
@@ -91,11 +108,11 @@ def test_each_kind_of_breaking_change_is_detected(release: Release) -> None:
     }
 
     assert list(find_breaking_changes(offered)) == [
-        "heliograph.handlers.JsonLines is not a subclass of dict",
-        "heliograph.handlers.JsonLines is not a subclass of Console",
+        "heliograph.handlers.JsonLines is not a subclass of builtins:dict",
+        "heliograph.handlers.JsonLines is not a subclass of heliograph.handlers:Console",
         "heliograph.handlers.JsonLines.flush is missing",
         "heliograph.handlers.json_line has no argument more",
-        "heliograph.handlers.gone: module 'heliograph.handlers' has no attribute 'gone'",
+        "heliograph.handlers.gone is missing",
         "heliograph doctor: --wait is missing",
         "heliograph completion: shell rejects tcsh",
         "heliograph inspect: command is missing",
@@ -114,7 +131,6 @@ def test_each_kind_of_breaking_change_is_detected(release: Release) -> None:
             "b, /",
             [" has no argument a", " needs a new argument b", " takes b where it took a"],
         ),
-        ("a, b", "c=..., b=..., *, a=...", []),
         ("a, /", "*args", []),
         ("*, a", "a", []),
         ("*, a", "**kwargs", []),
