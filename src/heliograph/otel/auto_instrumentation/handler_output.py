@@ -22,7 +22,7 @@ from heliograph.catalog.redaction import (
     redact_text,
 )
 from heliograph.catalog.sensitive_names import sensitive_log_fields
-from heliograph.otel.recording.text_masking import escaped_forms, replace_text
+from heliograph.catalog.text_masking import escaped_forms, replace_text
 from heliograph.plain import DICT_TYPES
 
 if TYPE_CHECKING:

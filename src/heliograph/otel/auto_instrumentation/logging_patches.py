@@ -25,6 +25,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from heliograph._core.context import bound
+from heliograph.catalog.sensitive_values import sensitive_texts_in
 from heliograph.otel.auto_instrumentation.handler_output import HandlerOutput
 from heliograph.otel.auto_instrumentation.logging_routes import (
     handlers_of,
@@ -37,7 +38,6 @@ from heliograph.otel.auto_instrumentation.logging_routes import (
 )
 from heliograph.otel.auto_instrumentation.scrubbers import scrubbers, warn_once
 from heliograph.otel.process.hooks import as_logging_frame, process_hooks
-from heliograph.otel.recording.sensitive_values import sensitive_texts_in
 
 if TYPE_CHECKING:
     from heliograph.otel.recording.sdk_names import LogRecord

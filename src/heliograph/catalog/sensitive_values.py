@@ -25,8 +25,8 @@ from heliograph._core.context import bound
 from heliograph._core.policy import record
 from heliograph._core.spans import sensitive_values_of_open_spans
 from heliograph.catalog.bound_redaction import shared_redactor
-from heliograph.otel.recording.lazy_values import INERT_TYPES, is_reading, read_guarded
-from heliograph.otel.recording.value_masks import MAX_CHARACTERS, Mask, create_mask, texts_to_mask
+from heliograph.catalog.lazy_values import INERT_TYPES, is_reading, read_guarded
+from heliograph.catalog.value_masks import MAX_CHARACTERS, Mask, create_mask, texts_to_mask
 from heliograph.plain import STRINGIFIED_TYPES
 
 _MAX_EXCEPTIONS: Final = 10_000

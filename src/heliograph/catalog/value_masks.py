@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog.exported import error_type
 from heliograph.catalog.redaction import redact_text
-from heliograph.otel.recording.text_masking import escaped_forms
+from heliograph.catalog.text_masking import escaped_forms
 from heliograph.plain import Limits, plain
 
 MAX_CHARACTERS: Final = 4096
