@@ -228,14 +228,21 @@ def write_multiprocess_metrics(sample: Sample) -> None:
     """Write the `workers` directory of a service that was released once, and then crashed."""
     sample.write("parcels.yaml", CATALOG)
     with FakeCollector() as collector:
-        for version, parcels in (("1", PARCELS - PARCELS_OF_VERSION_2), ("2", PARCELS_OF_VERSION_2)):
+        for version, parcels in (
+            ("1", PARCELS - PARCELS_OF_VERSION_2),
+            ("2", PARCELS_OF_VERSION_2),
+        ):
             sample.run(CRASHING_SERVICE, shared_settings(collector, version), str(parcels))
 
 
 def shared_settings(collector: FakeCollector, version: str) -> str:
     """Return the settings of `CRASHING_SERVICE`, with a resource that is the same for any SDK."""
     attributes = {"service.version": version, "telemetry.sdk.version": "sample"}
-    settings = {"endpoint": collector.http, "multiprocess_dir": "workers", "resource_attributes": attributes}
+    settings = {
+        "endpoint": collector.http,
+        "multiprocess_dir": "workers",
+        "resource_attributes": attributes,
+    }
     return json.dumps(settings)
 
 
@@ -351,10 +358,14 @@ SAMPLE_WRITERS: dict[str, Callable[[Sample], None]] = {
 
 
 def write_sample(sample_format: str, destination: Path, environment: Mapping[str, str]) -> None:
-    """Write `destination/FORMAT.tar.gz` with the heliograph that `environment` selects.
+    """Write `destination/FORMAT.tar.gz` with the heliograph that `environment` selects."""
+    with tempfile.TemporaryDirectory() as temporary:
+        SAMPLE_WRITERS[sample_format](Sample(Path(temporary), environment))
+        write_archive(Path(temporary), destination / f"{sample_format}.tar.gz")
 
-    The archive has no owners or timestamps, so that identical samples can be shared.
-    """
+
+def write_archive(directory: Path, destination: Path) -> None:
+    """Archive a directory's contents without owners or timestamps, so that it can be shared."""
 
     def remove_metadata(member: tarfile.TarInfo) -> tarfile.TarInfo:
         assert not member.issym(), f"{member.name} refers to a file outside of the sample"
@@ -362,12 +373,10 @@ def write_sample(sample_format: str, destination: Path, environment: Mapping[str
         member.uname = member.gname = ""
         return member
 
-    destination.mkdir(exist_ok=True)
-    with tempfile.TemporaryDirectory() as temporary:
-        SAMPLE_WRITERS[sample_format](Sample(Path(temporary), environment))
-        with (
-            gzip.GzipFile(destination / f"{sample_format}.tar.gz", "wb", mtime=0) as file,
-            tarfile.open(fileobj=file, mode="w") as archive,
-        ):
-            for path in sorted(Path(temporary).iterdir()):
-                archive.add(path, path.name, filter=remove_metadata)
+    destination.parent.mkdir(exist_ok=True)
+    with (
+        gzip.GzipFile(destination, "wb", mtime=0) as file,
+        tarfile.open(fileobj=file, mode="w") as archive,
+    ):
+        for path in sorted(directory.iterdir()):
+            archive.add(path, path.name, filter=remove_metadata)

@@ -17,7 +17,7 @@ REQUIRED_DATA = {
         "written/dump-by-schema.json",
         "written/events.jsonl",
         "written/device.yaml",
-        "catalogs/gateway.yaml",
+        "samples/catalogs.tar.gz",
         "examples/handlers/handlers.yaml",
         "examples/gateway/gateway.yaml",
     ],

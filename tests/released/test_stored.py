@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 import yaml
 
+from heliograph.apps.beam.config import load as load_observer_config
+from heliograph.apps.gateway import load as load_gateway_config
 from heliograph.catalog import load
 from heliograph.cli.modbus.register_arguments import load_schema
 from heliograph.handlers import JsonLines
@@ -23,8 +25,17 @@ from heliograph.partisan.simulator.scenario import load as load_scenario
 from tests.released.releases import Release, find_releases_with
 from tests.support.cluster import make_node, wait_until_connected
 from tests.support.ports import free_port
+from tests.support.processes import run_python
 
 VALUES = {"flow_temp": 55.5, "return_temp": 40.0, "setpoint": 60.0, "serial": "AB12"}
+
+EMIT_WITH_TYPED_MODULE = """
+import heliograph
+from events import QUEUE_DEPTH
+
+heliograph.attach("print", "shop.queue.depth", lambda name, values, *_: print(name, dict(values)))
+QUEUE_DEPTH.execute({"depth": 3}, {})
+"""
 
 
 @pytest.fixture
@@ -41,7 +52,9 @@ def with_own_file(name: str) -> pytest.MarkDecorator:
 
 @pytest.mark.medium
 def test_released_catalogs_load_with_all_events(release_dir: Path) -> None:
-    for path in (release_dir / "catalogs").glob("*.yaml"):
+    paths = [*release_dir.glob("catalogs/*.yaml"), *release_dir.glob("catalogs/beam/*.yaml")]
+    assert paths
+    for path in paths:
         written = yaml.safe_load(path.read_text("utf-8"))
         catalog = load(path)
         assert {*catalog.events, *catalog.aliases} >= written.get("events", {}).keys()
@@ -49,6 +62,28 @@ def test_released_catalogs_load_with_all_events(release_dir: Path) -> None:
     for path in (release_dir / "examples").rglob("*.yaml"):
         if path.read_text("utf-8").startswith("catalog:"):
             assert load(path).events
+
+
+@pytest.mark.medium
+def test_released_gateway_and_observer_files_load(release_dir: Path) -> None:
+    gateway_files = [*release_dir.glob("examples/*/gateway.yaml")]
+    assert gateway_files
+    for path in gateway_files:
+        written = yaml.safe_load(path.read_text("utf-8"))
+        assert load_gateway_config(path).devices.keys() == written["devices"].keys()
+    for path in release_dir.glob("examples/beam/nodes.yaml"):
+        assert load_observer_config(path).nodes
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    "release", find_releases_with("examples/shop/events.py"), ids=lambda release: release.name
+)
+def test_released_typed_module_emits_events(release: Release) -> None:
+    module_directory = release.directory / "examples" / "shop"
+    output = run_python("-B", "-c", EMIT_WITH_TYPED_MODULE, cwd=module_directory)
+
+    assert output == "shop.queue.depth {'depth': 3}\n"
 
 
 @with_own_file("membership-a.state")

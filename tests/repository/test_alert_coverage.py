@@ -11,6 +11,7 @@ import pytest
 
 from heliograph.catalog import load_document
 from heliograph.catalog.prometheus_names import alert_name
+from tests.released.releases import find_latest_release
 from tests.support.processes import EXAMPLES, REPOSITORY
 
 CATALOGS = REPOSITORY / "catalogs"
@@ -107,14 +108,13 @@ def test_every_builtin_alert_has_a_runbook():
 
 
 @pytest.mark.medium
-def test_released_alerts_keep_their_names_and_severities(documents):
+def test_released_alerts_keep_their_names_and_severities(documents, tmp_path):
     def severities(documents):
         return {
             (alert_name(metric, alert), alert.severity) for metric, alert in all_alerts(*documents)
         }
 
-    records = REPOSITORY.glob("tests/released/0.*/catalogs/*.yaml")
-    latest = {path.stem: path for path in sorted(records)}
-    released = [load_document(latest[component]) for component in COMPONENTS]
+    catalogs = find_latest_release().copy_to(tmp_path / "release") / "catalogs"
+    released = [load_document(catalogs / f"{component}.yaml") for component in COMPONENTS]
 
     assert severities(released) <= severities(documents.values())
