@@ -516,6 +516,7 @@ def test_draft_includes_events_that_first_occur_while_it_watches(
         (["export", "a@127.0.0.1", "--file", "x"], 2, "specify either nodes or --file"),
         (["export", "--file", "none.yaml"], 4, "no such file: none.yaml"),
         (["events", "a@127.0.0.1", "--tls-key", "x"], 2, "needs --tls-ca-file"),
+        (["events", "a@127.0.0.1", "--tls-ca-file", "x", "--tls-key", "x"], 2, "--tls-certificate"),
         (["export", "a@127.0.0.1", "--endpoint", "nowhere"], 3, "'nowhere'"),
         (["watch", "a@127.0.0.1", "--cookie-file", "none"], 3, "cannot read the cookie file none"),
         (

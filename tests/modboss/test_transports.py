@@ -202,15 +202,19 @@ def test_at_sign_in_a_path_or_option_is_not_user_info(url, transport) -> None:
     assert transport_from_url(url) == transport
 
 
-@pytest.mark.parametrize(
-    ("query", "warns"),
-    [("ca=", True), ("password=plum&ca=&timeout=1", True), ("ca=ca.pem", False), ("", False)],
-)
-def test_empty_ca_logs_a_warning(query, warns, caplog) -> None:
-    transport_from_url(f"tls://plc?{query}")
+@pytest.mark.security
+@pytest.mark.parametrize("query", ["ca=", "password=plum&ca=&timeout=1"])
+def test_empty_ca_in_a_url_is_rejected(query) -> None:
+    with pytest.raises(ValueError, match="ca is empty") as raised:
+        transport_from_url(f"tls://plc?{query}")
 
-    assert ("ca is empty" in caplog.text) == warns
-    assert "plum" not in caplog.text
+    assert "plum" not in str(raised.value)
+
+
+@pytest.mark.security
+def test_empty_ca_argument_is_rejected() -> None:
+    with pytest.raises(ValueError, match="ca is empty"):
+        Tls("plc", ca="")
 
 
 def test_repr_omits_the_key_password() -> None:

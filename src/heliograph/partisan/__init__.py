@@ -65,7 +65,6 @@ with Extra("cluster", "heliograph.partisan"):
     from heliograph.partisan.services.blocking import BlockingInbox
     from heliograph.partisan.services.members import Connection, Member
     from heliograph.partisan.services.processes import Monitor, Request
-    from heliograph.partisan.transport.listening import PlaintextWarning
     from heliograph.partisan.transport.tls import Tls
     from heliograph.partisan.wire import Atom
     from heliograph.partisan.wire.refs import RemoteRef
@@ -115,7 +114,6 @@ __all__ = [
     "NotConnectedError",
     "Overflow",
     "PartisanError",
-    "PlaintextWarning",
     "PlumtreeConfig",
     "ProtocolConfig",
     "QueueFullError",

@@ -10,7 +10,7 @@ from typing import Final
 from heliograph.partisan.limits import as_tuple
 from heliograph.partisan.wire.authentication import MIN_KEY_BYTES, Keyring
 
-_ENVIRONMENT_VARIABLE: Final = "HELIOGRAPH_CLUSTER_SECRET"
+ENVIRONMENT_VARIABLE: Final = "HELIOGRAPH_CLUSTER_SECRET"
 _HINT: Final = "generate one with `openssl rand -hex 32`"
 _log: Final = logging.getLogger("heliograph.partisan")
 
@@ -27,13 +27,13 @@ def load_keyring(secret: object, source: str = "secret") -> Keyring | None:
         TypeError: A key is neither a string nor bytes.
     """
     if secret is None:
-        value = os.environ.get(_ENVIRONMENT_VARIABLE)
+        value = os.environ.get(ENVIRONMENT_VARIABLE)
         if value is None:
             return None
         # An empty value usually means that a deployment failed to inject the secret, so it must
         # not disable authentication.
         secret = [key.strip() for key in value.split(",")]
-        source = f"{_ENVIRONMENT_VARIABLE} (a comma-separated list of keys)"
+        source = f"{ENVIRONMENT_VARIABLE} (a comma-separated list of keys)"
     secret = as_tuple(secret)
     keys = [_encode_key(key, source) for key in secret]
     if not any(keys):
@@ -46,7 +46,7 @@ def load_keyring(secret: object, source: str = "secret") -> Keyring | None:
             "%s starts or ends with whitespace, which is part of the key, although %s would ignore"
             " it. If the key was read from a file, call strip() on every node",
             source,
-            _ENVIRONMENT_VARIABLE,
+            ENVIRONMENT_VARIABLE,
         )
     return Keyring(keys)
 

@@ -53,7 +53,7 @@ class InboxEmpty(LocalError, LookupError):
 
 
 class ListenError(LocalError, OSError):
-    """The node cannot listen on or advertise the given address."""
+    """The node cannot listen on or advertise an address, or anyone could join through it."""
 
 
 class NameTakenError(LocalError, ValueError):

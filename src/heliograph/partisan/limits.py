@@ -61,7 +61,9 @@ class Admission:
     Attributes:
         peers: Names of the nodes allowed on incoming and outgoing connections, or None for all.
         networks: Networks from which peers may connect, or None for all. Strings in CIDR notation
-            are converted to `ipaddress` networks.
+            are converted to `ipaddress` networks. This filters addresses, so it admits everything
+            behind a listed proxy, NAT or pod network. Include this host, or its other nodes and
+            tools are rejected.
 
     Raises:
         ValueError: A node name or a network is invalid.

@@ -235,10 +235,10 @@ def test_missing_certificate_is_named(run_cli: RunCli) -> None:
 
 
 @pytest.mark.parametrize("option", ["--ca", "--key"])
-def test_tls_option_without_tls_prints_a_warning(run_cli: RunCli, option: str) -> None:
+def test_tls_option_without_tls_is_a_usage_error(run_cli: RunCli, option: str) -> None:
     serve = ["modbus", "serve", "-s", "heliograph.modboss.sample:Boiler", "--port", "0"]
 
     result = run_cli(*serve, "--duration", "0.01", option, __file__)
 
-    assert result.exit_code == ExitCode.OK
-    assert "TLS is off" in result.stderr
+    assert result.exit_code == ExitCode.USAGE
+    assert "--cert" in result.stderr

@@ -89,7 +89,7 @@ def serve(
     if (over == "tls") != (cert is not None):
         raise click.UsageError("--over tls and --cert must be used together", ctx)
     if cert is None and (key or ca):
-        output.note("Warning: TLS is off, because --key and --ca need --over tls and --cert.")
+        raise click.UsageError("--key and --ca need --over tls and --cert", ctx)
     context = _ssl_context(cert, key, ca) if cert is not None else None
     try:
         server = VirtualServer(

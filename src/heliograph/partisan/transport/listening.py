@@ -5,10 +5,8 @@ from __future__ import annotations
 
 import ssl
 import time
-import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
 import anyio
@@ -27,16 +25,11 @@ _ACCEPT_LOOP_ITERATIONS: Final = 3
 """Loop iterations that it takes for an accepted socket to become a link."""
 
 
-class PlaintextWarning(UserWarning):
-    """The node listens beyond loopback without TLS or a secret, so any client can join."""
-
-
 class Listeners:
     """The listeners of one node."""
 
-    def __init__(self, node: str, reporter: EventReporter, *, has_secret: bool = False) -> None:
+    def __init__(self, node: str, reporter: EventReporter) -> None:
         self._node = node
-        self._has_secret = has_secret
         self._reporter = reporter
         self.opened: dict[str, tuple[Listener, int]] = {}
 
@@ -60,18 +53,6 @@ class Listeners:
         for bound_host, bound_port in listener.addresses:
             address = ListenAddr(bound_host.partition("%")[0], bound_port)
             bound.append(address)
-            if (
-                context is None
-                and not self._has_secret
-                and not ip_address(address.host).is_loopback
-            ):
-                warnings.warn(
-                    f"{self._node} listens on {address} without TLS: any client that connects can "
-                    "send to every registered name; pass secret= or tls=, or listen on a loopback "
-                    "address",
-                    PlaintextWarning,
-                    stacklevel=2,
-                )
             self._reporter.opened(str(address), tls=context is not None)
             self.opened[str(address)] = (listener, time.monotonic_ns())
         return bound
