@@ -143,7 +143,8 @@ class GatewaySimulation(MisbehaviorSimulation):
         devices = {"pump": {**entry, "writes": RULES, "serve": serve}}
         for index in range(self.settings.get("dead_units", 0)):
             devices[f"dead{index}"] = {**entry, "unit": index + 2}
-        config = {"devices": devices, "disk_buffer": False, "mqtt": {"broker": "mqtt://127.0.0.1"}}
+        mqtt = {"broker": "mqtt://127.0.0.1", "writes": True}
+        config = {"devices": devices, "disk_buffer": False, "mqtt": mqtt}
         (directory / "pump.yaml").write_text(json.dumps(SCHEMA))
         (directory / "gateway.yaml").write_text(json.dumps(config))
         return directory / "gateway.yaml"

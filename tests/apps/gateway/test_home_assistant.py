@@ -54,7 +54,7 @@ def test_retyped_and_deleted_entities_are_removed_before_the_update(
             pump["writes"] = {"limit": {}}
             file = {
                 "devices": {"pump": pump},
-                "mqtt": {"broker": broker.url, "home_assistant": True},
+                "mqtt": {"broker": broker.url, "home_assistant": True, "writes": True},
             }
             async with run_gateway(tmp_path, file):
                 discovered = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
@@ -175,7 +175,7 @@ def test_reload_makes_an_entity_writable_and_removes_a_device(
     async def main() -> None:
         with VirtualServer(device) as server, Subscriber(broker) as subscriber:
             pump = {"address": server.url, "schema": name, "groups": {"all": {"every": 3600}}}
-            mqtt = {"broker": broker.url, "home_assistant": True}
+            mqtt = {"broker": broker.url, "home_assistant": True, "writes": True}
             async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}) as gateway:
                 discovered = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
                 assert platforms(discovered) == {"speed": "sensor"}
@@ -213,7 +213,7 @@ def test_written_value_is_published_before_the_next_reading(tmp_path: Path, brok
         with VirtualServer(device) as server, Subscriber(broker) as subscriber:
             pump = {"address": server.url, "schema": "pump.yaml"}
             pump |= {"writes": {name: {} for name in start}, "groups": {"all": {"every": 3600}}}
-            file = {"devices": {"pump": pump}, "mqtt": {"broker": broker.url}}
+            file = {"devices": {"pump": pump}, "mqtt": {"broker": broker.url, "writes": True}}
             async with run_gateway(tmp_path, file):
                 await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state")
                 for name, text, value in (
@@ -407,7 +407,7 @@ def test_writable_coil_without_a_codec_is_a_switch(tmp_path: Path, broker: Broke
         with VirtualServer(device) as server, Subscriber(broker) as subscriber:
             pump = {"address": server.url, "schema": "pump.yaml", "writes": {"pump": {}}}
             pump["groups"] = {"all": {"every": 0.1}}
-            mqtt = {"broker": broker.url, "home_assistant": True}
+            mqtt = {"broker": broker.url, "home_assistant": True, "writes": True}
             async with run_gateway(tmp_path, {"devices": {"pump": pump}, "mqtt": mqtt}):
                 discovered = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
                 assert platforms(discovered) == {"pump": "switch", "valve": "binary_sensor"}

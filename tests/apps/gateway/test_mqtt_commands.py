@@ -5,17 +5,21 @@ from __future__ import annotations
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
 
 import pytest
 
 import heliograph
 from heliograph.apps.gateway.config.value_shapes import Hours
+from heliograph.apps.gateway.mqtt import publisher
 from heliograph.modboss.virtual import Refuse
 from heliograph.testing import capture
+from tests.scenarios.gateway_plant import Broker as FakeBroker
 from tests.support.gateway import run_gateway, serve_device
 from tests.support.mqtt import Broker, Subscriber
 from tests.support.timeouts import WAIT_TIMEOUT_S
-from tests.support.virtual_time import real_time
+from tests.support.virtual_time import real_time, virtual_time
 from tests.support.waiting import async_wait_until
 
 DISCOVERY_TOPIC = "homeassistant/device/heliograph_pump/config"
@@ -31,7 +35,7 @@ async def test_value_with_special_characters_in_its_name_can_be_set(
 ) -> None:
     schema = f"holding_registers: {{{name}: {{address: 0, mode: rw}}}}"
     async with serve_device(tmp_path, schema, writes={name: {}}) as (device, config):
-        config["mqtt"] = {"broker": broker.url, "home_assistant": True}
+        config["mqtt"] = {"broker": broker.url, "home_assistant": True, "writes": True}
         with Subscriber(broker) as subscriber:
             async with run_gateway(tmp_path, config):
                 payload = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
@@ -47,7 +51,7 @@ async def test_written_value_that_is_not_polled_does_not_keep_a_device_online(
 ) -> None:
     settings = {"writes": {"limit": {}}, "groups": {"fast": {"names": ["speed"], "every": 0.1}}}
     async with serve_device(tmp_path, SCHEMA, **settings) as (device, config):
-        config["mqtt"] = {"broker": broker.url}
+        config["mqtt"] = {"broker": broker.url, "writes": True}
         with Subscriber(broker) as subscriber, capture("gateway.write.done") as events:
             async with run_gateway(tmp_path, config):
                 await asyncio.to_thread(subscriber.wait_for, STATUS_TOPIC)
@@ -66,7 +70,7 @@ async def test_device_that_is_silent_at_startup_is_offline_and_reports_failed_wr
     monkeypatch.setattr(Hours, "now", lambda _: True)
     settings = {"silent_hours": "21:30-05:00", "writes": {"limit": {}}}
     async with serve_device(tmp_path, SCHEMA, **settings) as (device, config):
-        config["mqtt"] = {"broker": broker.url}
+        config["mqtt"] = {"broker": broker.url, "writes": True}
         with (
             Subscriber(broker) as subscriber,
             device.inject(Refuse(4)),
@@ -118,7 +122,7 @@ async def test_next_poll_corrects_a_written_value_that_the_device_ignored(
         device["limit"] = held
 
     async with serve_device(tmp_path, schema, {"limit": held}, **settings) as (device, config):
-        config["mqtt"] = {"broker": broker.url}
+        config["mqtt"] = {"broker": broker.url, "writes": True}
         with Subscriber(broker) as subscriber:
             heliograph.attach("restore", "gateway.write.done", restore)
             try:
@@ -128,3 +132,69 @@ async def test_next_poll_corrects_a_written_value_that_the_device_ignored(
                     await async_wait_until(lambda: published()[-2:] == [written, held])
             finally:
                 heliograph.detach("restore")
+
+
+@pytest.mark.security
+@virtual_time
+async def test_command_is_not_written_by_default(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    broker = FakeBroker()
+    monkeypatch.setattr(publisher, "BrokerConnection", broker.connect)
+    async with serve_device(tmp_path, SCHEMA, writes={"limit": {}}) as (device, config):
+        config["mqtt"] = {"broker": "mqtt://127.0.0.1"}
+        with capture("gateway.write.refused") as events:
+            async with run_gateway(tmp_path, config):
+                await async_wait_until(lambda: broker.published)
+                broker.send(SimpleNamespace(name="limit", value=70))
+                await events.until("gateway.write.refused", timeout=WAIT_TIMEOUT_S)
+
+    assert not device.written
+
+
+@pytest.mark.medium
+@real_time
+async def test_command_is_rejected_and_reported_without_mqtt_writes(
+    tmp_path: Path, broker: Broker
+) -> None:
+    async with serve_device(tmp_path, SCHEMA, writes={"limit": {}}) as (device, config):
+        config["mqtt"] = {"broker": broker.url}
+        with Subscriber(broker) as subscriber, capture("gateway.write.refused") as events:
+            async with run_gateway(tmp_path, config):
+                await asyncio.to_thread(subscriber.wait_for, STATUS_TOPIC)
+                for value in ("70", "80"):
+                    subscriber.client.publish("heliograph/pump/limit/set", value, qos=1)
+                await async_wait_until(lambda: len(events) == 2)
+
+    assert not device.written
+    assert [event.metadata["mapping"] for event in events] == ["limit", "limit"]
+    assert all("mqtt.writes" in event.metadata["reason"] for event in events)
+
+
+@pytest.mark.thorough
+@real_time
+@pytest.mark.parametrize(("limit", "expected"), [(5, {"speed", "limit"}), (None, {"speed"})])
+async def test_controls_are_withdrawn_without_mqtt_writes(
+    tmp_path: Path, broker: Broker, limit: int | None, expected: set[str]
+) -> None:
+    """The broker retains the earlier controls, including those whose value is now missing."""
+    schema = SCHEMA.replace("mode: rw", "mode: rw, codec: uint16, missing: 9")
+    async with serve_device(tmp_path, schema, writes={"limit": {}}) as (device, config):
+        config["mqtt"] = {"broker": broker.url, "home_assistant": True, "writes": True}
+        with Subscriber(broker) as subscriber:
+            async with run_gateway(tmp_path, config):
+                payload = await asyncio.to_thread(subscriber.wait_for, DISCOVERY_TOPIC)
+            assert "command_topic" in payload["cmps"]["limit"]
+
+            del config["mqtt"]["writes"]
+            device["limit"] = limit
+            async with run_gateway(tmp_path, config):
+                payload = await asyncio.to_thread(
+                    subscriber.wait_for, DISCOVERY_TOPIC, has_only_sensors
+                )
+
+    assert payload["cmps"].keys() == expected
+
+
+def has_only_sensors(payload: dict[str, Any]) -> bool:
+    return all(entity["p"] == "sensor" for entity in payload["cmps"].values())

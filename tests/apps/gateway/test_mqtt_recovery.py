@@ -242,7 +242,7 @@ async def test_write_in_progress_survives_a_broker_disconnect(
 ) -> None:
     settings = {"writes": {"speed": {}}, "groups": {"all": {"every": 3600}}, "timeout": 20}
     async with serve_device(tmp_path, SCHEMA, **settings) as (device, config):
-        config["mqtt"] = {"broker": broker.url}
+        config["mqtt"] = {"broker": broker.url, "writes": True}
         with Subscriber(broker) as subscriber, capture("gateway.write.done") as events:
             async with run_gateway(tmp_path, config) as gateway:
                 await asyncio.to_thread(subscriber.wait_for, "heliograph/pump/state")
@@ -267,7 +267,11 @@ async def test_tls_connection_publishes_and_receives_commands(tmp_path: Path, fo
         f"certfile {certificate}\nkeyfile {certificate}"
     )
     async with serve_device(tmp_path, SCHEMA, writes={"speed": {}}) as (_, config):
-        config["mqtt"] = {"broker": f"mqtts://127.0.0.1:{port}", "ca_file": "ca.pem"}
+        config["mqtt"] = {
+            "broker": f"mqtts://127.0.0.1:{port}",
+            "ca_file": "ca.pem",
+            "writes": True,
+        }
         with (
             Broker(foreign_tool("mosquitto", "mosquitto"), tmp_path, settings) as broker,
             Subscriber(broker) as subscriber,

@@ -70,7 +70,7 @@ def description(
         topic: The prefix of the device's topics.
         gateway: The availability topic of the gateway that polls the device.
         before: The previous payload. Its IDs are preserved, as are entities whose values are
-            temporarily missing, for example at night.
+            temporarily missing, for example at night, except controls that may no longer write.
         taken: Returns whether another device has an entity with the given ID.
     """
     previous: dict[str, Any] = before.get("cmps", {})
@@ -79,6 +79,7 @@ def description(
         for key, component in previous.items()
         if series_of(component) not in device_values.latest
         and _is_polled(device, mappings, component)
+        and ("command_topic" not in component or series_of(component) in device.writes)
     }
     for series, value in device_values.latest.items():
         mapping = mappings.get(_find_mapping(mappings, series) or "")
