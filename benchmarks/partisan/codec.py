@@ -6,8 +6,8 @@ uses only the frames that the library can decode, and times one pass over them p
 library isn't installed, heliograph is timed on all frames and the baseline is reported as not
 measured. `make bench` installs both libraries.
 
-The last two rows time the fast path for `{forward_message, sink, Payload}` with a 64-byte payload.
-They have no baseline, and report the fastest round.
+The last row times the fast path that decodes `{forward_message, sink, Payload}` with a 64-byte
+payload. It has no baseline, and reports the fastest round.
 """
 
 from __future__ import annotations
@@ -21,7 +21,6 @@ from statistics import median
 from typing import TYPE_CHECKING, Any
 
 from benchmarks.harness import Baseline, Case, Row, Side, measure, run
-from heliograph.erlang.encode import encode_forward
 from heliograph.partisan.wire import Atom, decode, decode_forward, encode
 
 if TYPE_CHECKING:
@@ -109,22 +108,16 @@ def _library_rows(effort: Effort) -> Iterator[Row]:
     yield from compare("decode", len(common), side(decode, common), "erlpack", decoder, 0.94)
 
 
-def _encode(times: int) -> None:
-    for _ in repeat(None, times):
-        encode_forward(SINK, PAYLOAD)
-
-
 def _decode(times: int) -> None:
-    frame = encode_forward(SINK, PAYLOAD)
+    frame = encode((Atom("forward_message"), SINK, PAYLOAD))
     for _ in repeat(None, times):
         decode_forward(frame)
 
 
 def rows(effort: Effort) -> Iterator[Row]:
-    """Yield the library comparisons, followed by the fast path's timings."""
+    """Yield the library comparisons, followed by the fast path's timing."""
     yield from _library_rows(effort)
     times = effort.times(10_000)
-    for name, ours in (("encode", _encode), ("decode", _decode)):
-        taken = [run(ours, times) / times for _ in range(effort.rounds)]
-        case = f"{name} one 64 B application message (best round)"
-        yield Row(case, min(taken), None, None, None, None)
+    taken = [run(_decode, times) / times for _ in range(effort.rounds)]
+    case = "decode one 64 B application message (best round)"
+    yield Row(case, min(taken), None, None, None, None)

@@ -15,15 +15,22 @@ import time
 from pathlib import Path
 
 from benchmarks.simulations.picture import picture
-from heliograph.partisan.simulator.experiments import run
+from heliograph.partisan.simulator.experiments import Result, run
 from heliograph.partisan.simulator.plots import charts
-from heliograph.partisan.simulator.report import document, markdown
+from heliograph.partisan.simulator.report import document, table
 from heliograph.partisan.simulator.scenario import load
 
 ROOT = Path(__file__).parents[2]
 SCENARIOS = ROOT / "examples" / "cluster" / "simulations"
 OUTPUT = ROOT / "build" / "simulations"
 PICTURE = ROOT / "docs" / "images" / "overlay.svg"
+
+
+def markdown(result: Result) -> str:
+    """Return the rows as a table in Markdown."""
+    columns, rows = table(result)
+    lines = [columns, tuple(["---:"] * len(columns)), *rows]
+    return "\n".join(f"| {' | '.join(line)} |" for line in lines) + "\n"
 
 
 def main(names: list[str]) -> None:

@@ -12,7 +12,6 @@ from time import process_time
 import pytest
 
 from heliograph.erlang.decode import _ATOM_CACHE, decode_next
-from heliograph.erlang.encode import encode_forward
 from heliograph.erlang.limits import Limits
 from heliograph.erlang.terms import BitString, Fun, ImproperList, Pid, Port, Reference
 from heliograph.partisan.errors import DecodeError, RemoteError
@@ -308,7 +307,7 @@ def test_decode_forward_only_matches_messages_to_a_name() -> None:
     sink = Atom("sink")
     forward = Atom("forward_message")
 
-    assert decode_forward(encode_forward(sink, b"x" * 70_000)) == (sink, b"x" * 70_000)
+    assert decode_forward(encode((forward, sink, b"x" * 70_000))) == (sink, b"x" * 70_000)
     assert decode_forward(encode((forward, Atom("unheard of"), 1))) == ("unheard of", 1)
     latin = b"\x83h\x03d\x00\x0fforward_messaged\x00\x04sinka\x01"
     assert decode_forward(latin) == (sink, 1)

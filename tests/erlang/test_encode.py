@@ -11,7 +11,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from heliograph.erlang.encode import _ATOM_CACHE, _FORWARD_PREFIX_CACHE, encode_forward
+from heliograph.erlang.encode import _ATOM_CACHE
 from heliograph.erlang.frames import frame
 from heliograph.erlang.terms import BitString, Export, Fun, ImproperList, Pid, Port, Reference
 from heliograph.partisan.errors import EncodeError, LocalError
@@ -103,7 +103,6 @@ ENCODINGS: list[tuple[Term, bytes]] = [
 def test_term_encodes_to_the_expected_bytes(term: Term, raw: bytes) -> None:
     assert encode(term) == b"\x83" + raw
     assert encode((term,)) == b"\x83h\x01" + raw
-    assert encode_forward(Atom("sink"), term) == b"\x83h\x03w\x0fforward_messagew\x04sink" + raw
 
 
 @pytest.mark.parametrize(
@@ -126,7 +125,6 @@ def test_invalid_terms_raise_the_same_error_type(term: Term, reason: str) -> Non
     calls: list[Callable[[], bytes]] = [
         lambda: encode(term),
         lambda: encode([term]),
-        lambda: encode_forward(NODE, term),
     ]
     for call in calls:
         with pytest.raises(EncodeError, match=reason) as caught:
@@ -151,8 +149,6 @@ def test_too_deep_or_cyclic_term_is_an_error() -> None:
     for term in (nested(129), cyclic, {1: cyclic}, deep_map, ImproperList((nested(128),), 1)):
         with pytest.raises(EncodeError, match="deeper than 128"):
             encode(term)
-    with pytest.raises(EncodeError, match="deeper than 128"):
-        encode_forward(NODE, nested(128))
 
 
 @pytest.mark.medium
@@ -171,9 +167,8 @@ def test_stack_exhaustion_raises_encode_error() -> None:
         for depth in range(sys.getrecursionlimit() - 300, sys.getrecursionlimit()):
             call_at_depth(depth, call)
 
-    for call in (lambda: encode(term), lambda: encode_forward(NODE, term)):
-        with pytest.raises(EncodeError, match="stack"):
-            call_at_increasing_depths(call)
+    with pytest.raises(EncodeError, match="stack"):
+        call_at_increasing_depths(lambda: encode(term))
 
 
 def test_compression_is_only_used_if_it_saves_space() -> None:
@@ -186,21 +181,18 @@ def test_compression_is_only_used_if_it_saves_space() -> None:
 
 
 @pytest.mark.medium
-def test_atom_and_prefix_caches_are_bounded() -> None:
+def test_atom_cache_is_bounded() -> None:
     for number in range(10_000):
-        encode_forward(Atom(f"process {number}"), 1)
+        encode(Atom(f"process {number}"))
 
     assert len(_ATOM_CACHE) <= 4096
-    assert len(_FORWARD_PREFIX_CACHE) <= 4096
 
 
 def test_length_beyond_four_bytes_is_an_error() -> None:
     large = bytes(2**32)  # untouched zero pages use no memory
 
-    calls: list[Callable[[], bytes]] = [lambda: encode(large), lambda: encode_forward(NODE, large)]
-    for call in calls:
-        with pytest.raises(EncodeError, match="at most 4294967295 bytes, not 4294967296"):
-            call()
+    with pytest.raises(EncodeError, match="at most 4294967295 bytes, not 4294967296"):
+        encode(large)
     with pytest.raises(EncodeError, match="at most 4294967295 bytes, not 4294967296"):
         frame(large)
 

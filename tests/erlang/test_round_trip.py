@@ -5,7 +5,6 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from heliograph.erlang.encode import encode_forward
 from heliograph.erlang.limits import Limits
 from heliograph.erlang.terms import BitString, same
 from heliograph.erlang.text import format_term, parse_term
@@ -67,7 +66,6 @@ def test_forward_fast_path_matches_the_general_codec(
 ) -> None:
     raw = encode((Atom("forward_message"), name, message))
 
-    assert encode_forward(name, message) == raw
     forwarded = decode_forward(before + raw + after, len(before), len(before) + len(raw))
     assert forwarded is not None
     assert same(forwarded, (name, message))

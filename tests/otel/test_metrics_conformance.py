@@ -17,8 +17,9 @@ from opentelemetry.sdk.resources import Resource
 
 from heliograph import Telemetry
 from heliograph.metrics import Aggregate, Definition
-from heliograph.otel.metrics import MeterBridge, sampled_span, to_metrics_data
+from heliograph.otel.metrics import MeterBridge, sampled_span
 from heliograph.testing.reporters import Distribution, Reported, ReporterConformance, Value
+from tests.otel.suites.metric_conversion import to_metrics_data
 
 
 def read(data: MetricsData | None) -> Reported:

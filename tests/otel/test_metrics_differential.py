@@ -21,8 +21,9 @@ from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags
 from heliograph import Error, Ok, Telemetry
 from heliograph.catalog import Catalog, load
 from heliograph.metrics import Aggregate, from_catalog
-from heliograph.otel.metrics import MeterBridge, sampled_span, to_metrics_data
+from heliograph.otel.metrics import MeterBridge, sampled_span
 from tests.otel.snapshots import snapshot_metrics
+from tests.otel.suites.metric_conversion import to_metrics_data
 
 RESOURCE = Resource({"service.name": "test"})
 Preferred: TypeAlias = dict[type, AggregationTemporality]

@@ -9,7 +9,7 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
 from opentelemetry.proto.metrics.v1.metrics_pb2 import Metric, NumberDataPoint
 
-from heliograph.store import Frame
+from heliograph._util.otlp_requests import Frame
 
 GAUGE_FRAME = Frame(
     ((1, b""), (2, b""), (2, Metric(name="value", unit="V").SerializeToString()), (5, b"")), 1

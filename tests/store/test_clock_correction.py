@@ -61,7 +61,7 @@ def read(store: Store, *numbers: int) -> None:
     """Add one reading for each number, stamped with the wall clock."""
     series = store.journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for number in numbers:
-        store.journal.add(series, encode_point(time.time_ns(), number))
+        store.journal.extend([(series, encode_point(time.time_ns(), number))])
 
 
 def drain(store: Store) -> Iterator[tuple[int, float]]:
@@ -110,7 +110,7 @@ def test_timestamp_from_a_correct_source_is_kept(behind_ns, restarted, disk_buff
     correct_ns = time.time_ns() + behind_ns
     store = Store(disk_buffer)
     series = store.journal.series(GAUGE_FRAME, encode_attributes("gps"))
-    store.journal.add(series, encode_point(correct_ns, 1))
+    store.journal.extend([(series, encode_point(correct_ns, 1))])
     read(store, 2)
     store.commit()
 

@@ -30,8 +30,8 @@ def test_batch_groups_items_by_series(tmp_path: Path) -> None:
         journal.series(GAUGE_FRAME, encode_attributes("pump")),
     )
     for time in (1, 2):
-        journal.add(boiler, encode_point(time, 0.5))
-        journal.add(pump, encode_point(time, 7.25))
+        journal.extend([(boiler, encode_point(time, 0.5))])
+        journal.extend([(pump, encode_point(time, 7.25))])
     assert journal.waiting() == 4
 
     journal.commit(batches.append)
@@ -67,7 +67,7 @@ def test_full_batch_notifies_and_limits_the_request_size(tmp_path: Path) -> None
     journal = Journal(tmp_path, lambda: full.append(None), lambda _: None)
     series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for time in range(MAX_BATCH_ITEMS + 1):
-        journal.add(series, encode_point(time, 1.0))
+        journal.extend([(series, encode_point(time, 1.0))])
     assert full == [None]
 
     journal.commit(batches.append)
@@ -83,11 +83,11 @@ def test_journal_overflow_is_counted(tmp_path: Path) -> None:
     journal = Journal(tmp_path, lambda: None, lost.append)
     series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for _ in range(5):
-        journal.add(series, bytes(500_000))
+        journal.extend([(series, bytes(500_000))])
     assert (journal.waiting(), sum(lost)) == (4, 1)
 
     assert journal.close() == 4
-    journal.add(series, b"")
+    journal.extend([(series, b"")])
     assert sum(lost) == 2
 
 
@@ -146,12 +146,12 @@ def test_full_journal_applies_backpressure(tmp_path: Path) -> None:
     journal = Journal(tmp_path, lambda: None, lost.append, wait=wait)
     series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
     for _ in range(10):
-        journal.add(series, bytes(500_000))
+        journal.extend([(series, bytes(500_000))])
     journal.commit(batches.append)
     assert (sum(batch.items for batch in batches), lost) == (10, [])
 
     journal.close()
-    journal.add(series, b"")
+    journal.extend([(series, b"")])
     assert lost == [1]
 
 
@@ -159,7 +159,9 @@ def test_journal_falls_back_to_process_memory(tmp_path: Path) -> None:
     for directory in (None, tmp_path / "absent"):
         batches: list[Batch] = []
         journal = Journal(directory, lambda: None, lambda _: None)
-        journal.add(journal.series(GAUGE_FRAME, encode_attributes("pump")), encode_point(1, 2.0))
+        journal.extend(
+            [(journal.series(GAUGE_FRAME, encode_attributes("pump")), encode_point(1, 2.0))]
+        )
         journal.commit(batches.append)
         journal.close()
         assert decode_points(batches[0].request) == [("pump", 1, 2.0)]
@@ -178,7 +180,7 @@ WRITER_SCRIPT = """
     series = [store.journal.series(GAUGE_FRAME, encode_attributes(name)) for name in devices]
     out = os.open(sys.argv[2], os.O_WRONLY | os.O_APPEND | os.O_CREAT)
     for number in itertools.count(int(sys.argv[3])):
-        store.journal.add(series[number % 2], encode_point(number, number / 10))
+        store.journal.extend([(series[number % 2], encode_point(number, number / 10))])
         os.write(out, b"%d\\n" % number)
 """
 
@@ -244,7 +246,7 @@ def test_killed_process_loses_no_added_item(
 def test_truncated_series_file_yields_the_complete_series(tmp_path: Path) -> None:
     journal = Journal(tmp_path, lambda: None, lambda _: None)
     series = journal.series(GAUGE_FRAME, encode_attributes("pump"))
-    journal.add(series, encode_point(1, 1.0))
+    journal.extend([(series, encode_point(1, 1.0))])
     (names,) = tmp_path.glob("*.series")
     with names.open("ab") as file:
         file.write(b"\x02\x09\0\0\0\xff\0\0\0torn")
@@ -261,7 +263,7 @@ def test_truncated_series_file_yields_the_complete_series(tmp_path: Path) -> Non
 def test_corrupt_journal_does_not_block_later_ones(content, tmp_path):
     (tmp_path / "0-1.series").write_bytes(content)
     journal = Journal(tmp_path, lambda: None, lambda _: None)
-    journal.add(journal.series(GAUGE_FRAME, encode_attributes("pump")), encode_point(1, 1.0))
+    journal.extend([(journal.series(GAUGE_FRAME, encode_attributes("pump")), encode_point(1, 1.0))])
 
     (batch,) = read_journals(tmp_path)
 

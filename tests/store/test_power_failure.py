@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 
-from heliograph.store import DiskBuffer, Frame, Store
+from heliograph._util.otlp_requests import Frame
+from heliograph.store import DiskBuffer, Store
 from heliograph.store.journal import Journal, read_journals
 from tests.store.support import deliver_requests, drain, put_requests
 
@@ -73,7 +74,7 @@ def test_power_failure_loses_at_most_one_batch(
     series = store.journal.series(FRAME, b"")
     for batch in range(10):
         for number in range(10):
-            store.journal.add(series, b"<%d>" % (10 * batch + number))
+            store.journal.extend([(series, b"<%d>" % (10 * batch + number))])
         disk.copy_synced_files(directory, tmp_path / f"{batch}")
         store.commit()
     disk.copy_synced_files(directory, tmp_path / "10")
@@ -94,7 +95,7 @@ def test_partially_written_journal_yields_only_intact_items(tmp_path: Path) -> N
     journal = Journal(tmp_path, lambda: None, lambda _: None)
     series = journal.series(FRAME, b"")
     for number in range(1000):
-        journal.add(series, b"<%d>" % number)
+        journal.extend([(series, b"<%d>" % number)])
     (path,) = tmp_path.glob("*.items0")
     content = bytearray(path.read_bytes())
     content[4096:8192] = content[100 : 100 + 4096]  # an older state of the second page

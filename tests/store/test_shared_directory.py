@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.store import DiskBuffer, Frame, Store, clock_correction
+from heliograph._util.otlp_requests import Frame
+from heliograph.store import DiskBuffer, Store, clock_correction
 from tests.store.support import drain, put_requests
 from tests.support.processes import REPOSITORY, run_process
 
@@ -42,7 +43,7 @@ def test_store_without_metrics_leaves_journaled_readings(
     settings: DiskBuffer, tmp_path: Path
 ) -> None:
     with closing(Store(replace(settings, directory=tmp_path / "other"))) as killed:
-        killed.journal.add(killed.journal.series(Frame(((1, b""),), 1), b""), b"")
+        killed.journal.extend([(killed.journal.series(Frame(((1, b""),), 1), b""), b"")])
         assert killed.places.memory is not None
         shutil.copytree(killed.places.memory, tmp_path / "buffer" / "1")
 
@@ -82,7 +83,8 @@ def test_backlog_of_a_signal_that_no_process_sends_expires(
 
 PRELUDE = """
 import os, sys
-from heliograph.store import DiskBuffer, Frame, Store
+from heliograph.store import DiskBuffer, Store
+from heliograph._util.otlp_requests import Frame
 from tests.store.support import drain, put_requests
 
 os.chdir(sys.argv[1])
@@ -133,7 +135,7 @@ for path in former_directories:
     path.chmod(0)
 os.getuid = lambda: os.geteuid() + 1
 put_requests(store, 1, signal="logs")
-store.journal.add(store.journal.series(Frame(((1, b""),), 1), b""), b"")
+store.journal.extend([(store.journal.series(Frame(((1, b""),), 1), b""), b"")])
 store.close()
 for path in former_directories:
     path.chmod(0o700)

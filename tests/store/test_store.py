@@ -20,7 +20,8 @@ from typing import Any
 
 import pytest
 
-from heliograph.store import DiskBuffer, Frame, Store, Waiting, locations, retention, segment_files
+from heliograph._util.otlp_requests import Frame
+from heliograph.store import DiskBuffer, Store, Waiting, locations, retention, segment_files
 from heliograph.store import clock_correction as clock
 from heliograph.store import segment as segments
 from heliograph.store import store as stores
@@ -207,7 +208,7 @@ def test_process_claims_a_directory_and_takes_over_orphaned_ones(
     first, second = open_store(), open_store()
     put_requests(first, 1)
     put_requests(second, 2, 3)
-    second.journal.add(second.journal.series(Frame(((1, b""),), 1), b""), b"")
+    second.journal.extend([(second.journal.series(Frame(((1, b""),), 1), b""), b"")])
     first.inherit()
     first.interrupt("metrics", broken=False)
     assert {path.name for path in directory.iterdir()} == {"1", "2"}
@@ -231,7 +232,7 @@ def test_forked_child_releases_the_parents_directory(open_store: Open) -> None:
     def restart_store() -> None:  # pragma: no cover - in the child, where nothing is measured
         journal = parent.journal
         parent.restart()
-        journal.add(series, b"")  # a stale reference must not write to the parent's files
+        journal.extend([(series, b"")])  # a stale reference must not write to the parent's files
         put_requests(parent, 2)
         os.write(ready[1], b"%d" % parent.places.claim.number)
         os.read(proceed[0], 1)
@@ -517,7 +518,8 @@ def test_journal_is_reopened_after_a_full_disk_recovers(tmp_path: Path) -> None:
         """
         import os, signal, sys
         from pathlib import Path
-        from heliograph.store import Frame, DiskBuffer, Store, locations
+        from heliograph.store import DiskBuffer, Store, locations
+        from heliograph._util.otlp_requests import Frame
 
         locations._DISK_RETRY_DELAY_S = 0
         Store._run = lambda _: None  # a kill during the thread's commit would cause duplicates
@@ -529,12 +531,12 @@ def test_journal_is_reopened_after_a_full_disk_recovers(tmp_path: Path) -> None:
             assert "No space left on device" in store.problem, store.problem
             series = store.journal.series(Frame(((1, b""),), 1), b"")
             store.away.add("metrics")
-            store.journal.add(series, b"")
+            store.journal.extend([(series, b"")])
             (disk / "other").unlink()
             store.commit()
-            store.journal.add(series, b"")
+            store.journal.extend([(series, b"")])
             store.commit()
-            store.journal.add(series, b"")
+            store.journal.extend([(series, b"")])
             os.kill(os.getpid(), signal.SIGKILL)
         os.wait()
         store = Store(disk_buffer)
@@ -662,7 +664,7 @@ def test_store_works_without_a_staging_directory(
 ) -> None:
     (tmp_path / "file").touch()
     store = open_store(journal=tmp_path / "file")
-    store.journal.add(store.journal.series(Frame(((1, b""),), 1), b""), b"")
+    store.journal.extend([(store.journal.series(Frame(((1, b""),), 1), b""), b"")])
     store._reopen()
     put_requests(store, 1)
     assert store.problem is None
@@ -675,7 +677,7 @@ def test_readings_added_after_close_are_counted(open_store: Open) -> None:
     store = open_store()
     series = store.journal.series(Frame(((1, b""),), 1), b"")
     store.close()
-    store.journal.add(series, b"")
+    store.journal.extend([(series, b"")])
     assert store.dropped("metrics") == {"shutdown": 1}
 
 
@@ -696,9 +698,9 @@ def test_directory_is_claimed_when_it_becomes_usable(
     put_requests(store, 3)
     store.commit()
     for _ in range(3):  # the journal goes to its file with the next batch
-        store.journal.add(series, b"")
+        store.journal.extend([(series, b"")])
         store.commit()
-    store.journal.add(series, b"")
+    store.journal.extend([(series, b"")])
 
     assert store.problem is None
     assert caplog.messages[1:] == [f"{directory} is writable again"]
@@ -736,15 +738,15 @@ def test_readings_survive_a_kill_after_the_journal_was_deleted(deleted, tmp_path
     settings = DiskBuffer(tmp_path / "data/buffer", sync=3600, journal=tmp_path / "data/memory")
     with closing(Store(settings)), closing(Store(settings)) as store:
         series = store.journal.series(Frame(((1, b""),), 1), b"")
-        store.journal.add(series, b"")
+        store.journal.extend([(series, b"")])
         store.commit()  # this reading is staged, and the next one is in the journal
-        store.journal.add(series, b"")
+        store.journal.extend([(series, b"")])
         shutil.rmtree(tmp_path / deleted)
 
         store._check_disk()
         store._reopen()
         store._save_due()
-        store.journal.add(series, b"")
+        store.journal.extend([(series, b"")])
         store.places.claim.release()  # simulates a kill
 
         contents = inspect_buffer(settings.directory, settings.journal)[-1]
@@ -817,7 +819,7 @@ def test_outage_of_another_signal_does_not_delay_readings(open_store: Open, sign
     series = store.journal.series(Frame(((1, b""),), 1), b"")
 
     for _ in range(3):  # the first wait may have started before the outage
-        store.journal.add(series, b"")
+        store.journal.extend([(series, b"")])
         wait_until(lambda: store.journal.waiting() == 0)
 
     assert store.waiting("metrics").items == 3

@@ -113,7 +113,9 @@ def test_truncated_journal_loses_only_its_incomplete_readings(tmp_path: Path, pa
     (path,) = tmp_path.glob(pattern)
     ends = {}
     for device in ("boiler", "pump", "valve"):
-        journal.add(journal.series(GAUGE_FRAME, encode_attributes(device)), encode_point(1, 0.1))
+        journal.extend(
+            [(journal.series(GAUGE_FRAME, encode_attributes(device)), encode_point(1, 0.1))]
+        )
         ends[device] = len(path.read_bytes().rstrip(b"\0"))
     files = {file: file.read_bytes().rstrip(b"\0") for file in tmp_path.iterdir()}
     journal.close()

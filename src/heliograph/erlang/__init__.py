@@ -21,7 +21,6 @@ from heliograph.erlang.terms import (
     Reference,
     Term,
     TermMap,
-    exact,
     same,
 )
 
@@ -43,7 +42,6 @@ __all__ = [
     "decode",
     "decode_next",
     "encode",
-    "exact",
     "frame",
     "order_key",
     "same",

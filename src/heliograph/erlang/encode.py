@@ -60,15 +60,12 @@ from heliograph.erlang.terms import (
     TermMap,
 )
 
-__all__ = ["encode", "encode_forward"]
+__all__ = ["encode"]
 
 _ATOM_CACHE: Final[dict[Atom, bytes]] = {}
 """The encoding of each recently used atom."""
-_FORWARD_PREFIX_CACHE: Final[dict[Atom, bytes]] = {}
-"""The encoded prefix `{forward_message, Name, ...` for each recently used name."""
 _MAX_CACHE_SIZE: Final = 4096
 
-_FORWARD: Final = b"\x83h\x03w\x0fforward_message"
 _SMALL_INTEGERS: Final = tuple([bytes([SMALL_INTEGER, number]) for number in range(256)])
 _ENCODED_NIL: Final = bytes([NIL])
 _TRUE: Final = b"w\x04true"
@@ -135,31 +132,6 @@ def pieces(term: Term, *, within: int = 0) -> list[bytes]:
     except RecursionError:
         raise EncodeError("terms are nested too deeply for the Python stack") from None
     return parts
-
-
-def encode_forward(name: Atom, message: Term) -> bytes:
-    """Encode `{forward_message, Name, Message}`.
-
-    This is a fast path with the same result as `encode`.
-
-    Raises:
-        EncodeError: See `encode`.
-    """
-    try:
-        prefix = _FORWARD_PREFIX_CACHE[name]
-    except KeyError:
-        prefix = _FORWARD + _encode_atom(name)
-        if len(_FORWARD_PREFIX_CACHE) >= _MAX_CACHE_SIZE:
-            _FORWARD_PREFIX_CACHE.clear()
-        _FORWARD_PREFIX_CACHE[name] = prefix
-    if type(message) is bytes and len(message) <= 0xFFFF_FFFF:
-        return prefix + _tag_u32(BINARY, len(message)) + message
-    parts = [prefix]
-    try:
-        _write(message, parts.append, DEFAULT_LIMITS.depth - 1)
-    except RecursionError:
-        raise EncodeError("terms are nested too deeply for the Python stack") from None
-    return b"".join(parts)
 
 
 def _encode_atom(atom: Atom) -> bytes:

@@ -14,19 +14,16 @@ The design follows Erlang's telemetry_poller, and adds jitter, timeouts and `on_
 """
 
 from heliograph.poller.measurements import Measure, MeasurementInfo
-from heliograph.poller.runner import Outcome, Poller
-from heliograph.poller.schedule import MIN_RUN_GAP_NS as APART
+from heliograph.poller.runner import Poller
 from heliograph.poller.schedule import Clock, MonotonicClock, Schedule
 from heliograph.poller.session import THREAD_NAME
 
 __all__ = [
-    "APART",
     "THREAD_NAME",
     "Clock",
     "Measure",
     "MeasurementInfo",
     "MonotonicClock",
-    "Outcome",
     "Poller",
     "Schedule",
 ]

@@ -13,8 +13,9 @@ import pytest
 from rich.console import Console
 
 from heliograph.apps.collect.intake import Refusal
-from heliograph.apps.demo import Demo, Scene, checks, event_counts
+from heliograph.apps.demo import Demo, checks, event_counts
 from heliograph.apps.demo.observations import Failover
+from heliograph.apps.demo.scene import Scene
 from heliograph.apps.demo.terminal import render_live_view, sparkline, summary
 
 NAMES = ("g1@a", "g2@b", "g3@c")

@@ -6,14 +6,16 @@ from typing import get_args
 import pytest
 
 from heliograph.apps.gateway.config.alarm_limits import _WITHOUT_NUMBERS, TOLERATED_TEXTS
-from heliograph.modboss import Schema, codecs
+from heliograph.modboss import Schema
+from heliograph.modboss.codecs.codec_lookup import NAMES
+from heliograph.modboss.codecs.numbers import FloatName, IntName
 
 NUMBERS = {"bcd", "bits", "boolean", "raw", "signed_int", "unsigned_int"}
-NUMBERS |= {*get_args(codecs.IntName), *get_args(codecs.FloatName)}
+NUMBERS |= {*get_args(IntName), *get_args(FloatName)}
 
 
 def test_every_codec_is_numeric_or_listed_as_non_numeric():
-    assert set(codecs.NAMES) - _WITHOUT_NUMBERS - TOLERATED_TEXTS == NUMBERS
+    assert set(NAMES) - _WITHOUT_NUMBERS - TOLERATED_TEXTS == NUMBERS
 
 
 @pytest.mark.parametrize("codec", sorted(NUMBERS - {"bits", "boolean"}))

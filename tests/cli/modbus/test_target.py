@@ -7,9 +7,9 @@ import pytest
 
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.modboss.virtual import Refuse, VirtualDevice
-from heliograph.modboss.virtual.serial_line import Line
 from heliograph.testing import capture
 from tests.support.cli import RunCli
+from tests.support.serial_line import Line
 
 DELAY_OPTIONS = ("--spacing", "0.05", "--connect-delay", "0.1", "--close-after", "0")
 

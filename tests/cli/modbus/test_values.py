@@ -13,7 +13,7 @@ import pytest
 from heliograph.cli.modbus.register_arguments import parse_ranges, schema_of_addresses
 from heliograph.cli.modbus.serving import parse_fault
 from heliograph.cli.modbus.values import format_value, parse_script
-from heliograph.modboss import codecs
+from heliograph.modboss.codecs.codec_lookup import NAMES
 from heliograph.modboss.schemas.value_parsing import parse_for_mapping, parse_value
 from heliograph.modboss.virtual import (
     ApplyAfter,
@@ -95,7 +95,7 @@ def test_text_stays_a_string_if_a_custom_codec_raises_type_error() -> None:
     assert parse_for_mapping(mapping, "12") == "12"
 
 
-@pytest.mark.parametrize("name", codecs.NAMES)
+@pytest.mark.parametrize("name", NAMES)
 def test_formatted_values_can_be_written_back(name: str) -> None:
     mapping, value = codec_sample(name)
     text = format_value(value).strip('"')  # a shell also removes the quotes

@@ -11,7 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.modboss import CodecError, CodecInputError, Metadata
-from heliograph.modboss.codecs import Array, Codec, array, codec, integer
+from heliograph.modboss.codecs import Codec, array, codec
+from heliograph.modboss.codecs.arrays import Array
+from heliograph.modboss.codecs.numbers import integer
 from heliograph.modboss.codecs.strings import Utf8
 
 

@@ -13,9 +13,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.modboss import CodecError, CodecInputError, Metadata
-from heliograph.modboss.codecs import BitField, Bits, Choice, Codec, Enumeration
-from heliograph.modboss.codecs.bits import Part
-from heliograph.modboss.codecs.enums_and_flags import NamedFlags
+from heliograph.modboss.codecs import Codec
+from heliograph.modboss.codecs.bits import BitField, Bits, Part
+from heliograph.modboss.codecs.enums_and_flags import Choice, Enumeration, NamedFlags
 
 ORDERS = list(itertools.product(("big", "little"), repeat=2))
 

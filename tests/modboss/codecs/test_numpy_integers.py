@@ -8,8 +8,11 @@ from fractions import Fraction
 import numpy
 import pytest
 
-from heliograph.modboss import CodecError, ModbossError, Schema, codecs, holding_register
+from heliograph.modboss import CodecError, ModbossError, Schema, holding_register
+from heliograph.modboss.codecs.arrays import Array
 from heliograph.modboss.codecs.base import Metadata
+from heliograph.modboss.codecs.bits import BitField
+from heliograph.modboss.codecs.enums_and_flags import Choice, Enumeration
 
 KINDS = [numpy.dtype(f"{sign}{size}").type for sign in "iu" for size in (1, 2, 4, 8)]
 INTEGER_CODECS = [f"{sign}int{bits}" for sign in ("", "u") for bits in (8, 16, 24, 32, 48, 64)]
@@ -46,15 +49,15 @@ class Plant(Schema):
     level = holding_register(5, "uint16", bit=(4, 15), scale=0.1, mode="rw")
     state = holding_register(6, enum={0: "off"}, unlisted="number", mode="rw")
     part_state = holding_register(7, bit=(8, 15), enum={0: "off"}, unlisted="number", mode="rw")
-    speed = holding_register(8, codecs.Enumeration(Speed, unlisted="number"), mode="rw")
+    speed = holding_register(8, Enumeration(Speed, unlisted="number"), mode="rw")
     custom = holding_register(9, Tenths(), mode="rw")
     power = holding_register(10, "int16", scale_factor=11)  # only a virtual device encodes it
     raw_pair = holding_register(12, count=2, mode="rw")
     curve = holding_register(14, "int16[2]", scale=0.1, mode="rw")
     states = holding_register(
-        16, codecs.Array(codecs.Choice({0: "off"}, "uint16", unlisted="number"), 2), mode="rw"
+        16, Array(Choice({0: "off"}, "uint16", unlisted="number"), 2), mode="rw"
     )
-    fields = holding_register(18, codecs.BitField({"low": (0, 7), "high": (8, 15)}), mode="rw")
+    fields = holding_register(18, BitField({"low": (0, 7), "high": (8, 15)}), mode="rw")
 
 
 def sample_numbers(kind, rng):

@@ -48,9 +48,7 @@ async def lose_requests(link, line, *units):
 def restarted_units(link, since_ns):
     restarts = {unit: link.detect_restart(unit, since_ns) for unit in UNITS}
     assert set(restarts.values()) <= {Restart.ASSUMED, Restart.NONE}
-    units = {unit for unit in UNITS if restarts[unit] is Restart.ASSUMED}
-    assert units == {unit for unit in UNITS if link.unit_recovered_at(unit) > since_ns}
-    return units
+    return {unit for unit in UNITS if restarts[unit] is Restart.ASSUMED}
 
 
 @pytest.mark.parametrize(
@@ -130,7 +128,7 @@ async def test_silent_line_is_no_outage_if_a_unit_stays_silent():
         await lose_requests(link, line, 4)
         await read(link, 4)
         assert restarted_units(link, since_ns) == set()
-        assert link.recovered_at > since_ns, "the timeouts caused a reconnect"
+        assert link._connected_at > since_ns, "the timeouts caused a reconnect"
 
 
 @virtual_time

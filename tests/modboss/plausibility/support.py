@@ -6,7 +6,8 @@ from __future__ import annotations
 from typing import Any
 
 from heliograph.modboss import Schema
-from heliograph.modboss.plausibility import Doubt, doubts
+from heliograph.modboss.plausibility import Doubt
+from heliograph.modboss.plausibility.checks import doubts
 
 METER_VALUES = {
     "active_power": 2300.0,

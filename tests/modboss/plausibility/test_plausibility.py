@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from heliograph.modboss import Device, Schema, Tcp
-from heliograph.modboss.plausibility import Doubt, Plausibility, Watch, doubts, summaries
+from heliograph.modboss.plausibility import Doubt, Plausibility, Watch, summaries
+from heliograph.modboss.plausibility.checks import doubts
 from heliograph.modboss.profiles import profile, profiles
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec

@@ -4,7 +4,8 @@
 import pytest
 
 from heliograph.modboss import Schema
-from heliograph.modboss.plausibility import Watch, doubts
+from heliograph.modboss.plausibility import Watch
+from heliograph.modboss.plausibility.checks import doubts
 from tests.modboss.plausibility.support import (
     METER_VALUES,
     doubts_after_misreading,

@@ -10,7 +10,8 @@ from typing import Final, get_args
 
 import pytest
 
-from heliograph.modboss import codecs
+from heliograph.modboss.codecs.codec_lookup import CODEC_OPTIONS, NAMES
+from heliograph.modboss.codecs.numbers import FloatName, IntName
 from heliograph.modboss.schemas import csv_files, files, mapping_options
 
 ROOT: Final = Path(__file__).parents[3]
@@ -36,24 +37,24 @@ def sources(*names: str) -> str:
 
 
 def test_reference_lists_all_codecs() -> None:
-    assert named("Codecs") == set(codecs.NAMES)
+    assert named("Codecs") == set(NAMES)
 
 
 def test_overloads_cover_all_codecs() -> None:
     named = set(re.findall(r'"(\w+)"', sources("schemas/field.py", "schemas/register_fields.py")))
 
-    assert set(codecs.NAMES) <= named | {*get_args(codecs.IntName), *get_args(codecs.FloatName)}
+    assert set(NAMES) <= named | {*get_args(IntName), *get_args(FloatName)}
 
 
 def test_reference_lists_all_options() -> None:
-    options = set(mapping_options.OPTIONS) - codecs.CODEC_OPTIONS
+    options = set(mapping_options.OPTIONS) - CODEC_OPTIONS
     assert named("Mappings") | named("Derived values") == options | {
         "name",
         "type",
         "address",
         "codec",
     }
-    assert named("Codec options") | {"enum", "flags", "bits", "bit"} == codecs.CODEC_OPTIONS
+    assert named("Codec options") | {"enum", "flags", "bits", "bit"} == CODEC_OPTIONS
 
 
 def test_reference_lists_all_validation_errors() -> None:
@@ -79,7 +80,7 @@ RAISING: Final = ("CodecError", "EncodeError", "DecodeError", "self._codec_error
 
 def test_reference_lists_all_file_keys_and_columns() -> None:
     keys = set(re.findall(r"`(\w+)`", section("YAML and TOML")))
-    options = named("Mappings") | named("Derived values") | codecs.CODEC_OPTIONS
+    options = named("Mappings") | named("Derived values") | CODEC_OPTIONS
 
     assert keys | named("Schema options") == {key.name for key in files._FILE.keys}
     assert options == set(csv_files.COLUMNS)

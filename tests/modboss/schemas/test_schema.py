@@ -28,12 +28,12 @@ from heliograph.modboss import (
     Schema,
     SchemaError,
     UnknownNamesError,
-    codecs,
     coil,
     discrete_input,
     holding_register,
     input_register,
 )
+from heliograph.modboss.codecs.codec_lookup import NAMES
 from heliograph.modboss.codecs.strings import Utf8
 from heliograph.modboss.object_types import OBJECT_TYPES
 from heliograph.modboss.schemas.mapping_options import OPTIONS
@@ -703,7 +703,7 @@ ANYTHING: st.SearchStrategy[Any] = st.recursive(
         st.decimals(),
         st.text(max_size=5),
         st.binary(max_size=3),
-        st.sampled_from(["r", "rw", "w", "big", "little", "space", *codecs.NAMES]),
+        st.sampled_from(["r", "rw", "w", "big", "little", "space", *NAMES]),
         st.builds(range, st.integers(-1, 9), st.integers(0, 12), st.integers(1, 2)),
     ),
     lambda inner: st.one_of(
@@ -717,7 +717,7 @@ LIKELY = {
     "name": st.sampled_from(["a", "b", "c", "all", ""]),
     "type": st.sampled_from([*OBJECT_TYPES, "coils"]),
     "address": st.integers(0, 100),
-    "codec": st.sampled_from([*codecs.NAMES, "int32[]", "own", "nope"]),
+    "codec": st.sampled_from([*NAMES, "int32[]", "own", "nope"]),
 }
 
 

@@ -31,10 +31,10 @@ from heliograph.otel.auto_instrumentation import library_points
 from heliograph.otel.auto_instrumentation.providers import _LoggerProvider, _Tracers
 from heliograph.otel.auto_instrumentation.shared_instruments import Meters
 from heliograph.otel.delivery.batched_requests import encode
-from heliograph.otel.metrics import to_metrics_data
 from heliograph.otel.recording.ids import RandomIds
 from heliograph.otel.recording.sdk_names import LogRecord, SdkLoggerProvider
 from heliograph.otel.settings.configuration import Options, resolve_settings
+from tests.otel.suites.metric_conversion import to_metrics_data
 from tests.support.sdk_logs import SimpleLogRecordProcessor, encode_logs
 
 

@@ -27,8 +27,8 @@ from heliograph.metrics.prometheus_text import exposition
 from heliograph.metrics.shared.workers import Workers
 from heliograph.otel.auto_instrumentation import library_points, shared_instruments
 from heliograph.otel.auto_instrumentation.shared_instruments import Meters
-from heliograph.otel.metrics import to_metrics_data
 from tests.otel.auto_instrumentation.support import ORDER_COUNTER
+from tests.otel.suites.metric_conversion import to_metrics_data
 from tests.support.processes import run_in_child
 from tests.support.threads import run_concurrently
 from tests.support.timeouts import WAIT_TIMEOUT_S

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 import opentelemetry.sdk.metrics as sdk_metrics
 import opentelemetry.sdk.trace as sdk_trace
+from metric_conversion import to_metrics_data
 from opentelemetry.exporter.otlp.proto.common.trace_encoder import encode_spans as sdk_encode_spans
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader, MetricsData
 from opentelemetry.sdk.resources import Resource
@@ -27,7 +28,7 @@ from heliograph.otel.auto_instrumentation.providers import LibraryMetrics, _Trac
 from heliograph.otel.auto_instrumentation.shared_instruments import Meters
 from heliograph.otel.delivery.otlp_messages import REQUESTS
 from heliograph.otel.delivery.protobuf import encode_spans
-from heliograph.otel.metrics import sampled_span, to_metrics_data
+from heliograph.otel.metrics import sampled_span
 from heliograph.otel.recording.ids import RandomIds
 from heliograph.otel.recording.recorded_span import OwnSpan, readable
 from heliograph.otel.recording.sdk_metrics import scoped_metrics_data

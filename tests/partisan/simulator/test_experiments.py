@@ -10,7 +10,7 @@ import pytest
 from heliograph.partisan.simulator import experiments
 from heliograph.partisan.simulator.experiments import Result, run
 from heliograph.partisan.simulator.plots import svg
-from heliograph.partisan.simulator.report import document, markdown, table
+from heliograph.partisan.simulator.report import document, table
 from heliograph.partisan.simulator.scenario import parse
 from tests.support.processes import run_python
 
@@ -202,7 +202,7 @@ def test_report_does_not_depend_on_the_hash_seed() -> None:
     assert json.loads(reports.pop().splitlines()[0])["rows"][0]["living"] == 30
 
 
-def test_result_is_formatted_as_json_table_and_markdown() -> None:
+def test_result_is_formatted_as_json_and_as_a_table() -> None:
     result = simulate("healing", levels=[95], cycles=0, nodes=300, overlay=NO_ACQUAINTANCES)
 
     assert document(result)["scenario"]["nodes"] == 300
@@ -210,10 +210,6 @@ def test_result_is_formatted_as_json_table_and_markdown() -> None:
     columns, cells = table(result)
     assert columns == result.columns
     assert cells[0][3] == "–"
-    assert markdown(result).splitlines()[:2] == [
-        "| failed_percent | living | cut_off | cycles | reliability_by_cycle |",
-        "| ---: | ---: | ---: | ---: | ---: |",
-    ]
 
 
 @pytest.mark.parametrize("kind", ["broadcast", "degree", "failures", "healing", "graph", "links"])

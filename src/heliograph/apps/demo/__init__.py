@@ -6,8 +6,7 @@ The gateways and the device simulator run as separate processes on the local mac
 
 from __future__ import annotations
 
-from heliograph.apps.demo.checks import Check, checks
+from heliograph.apps.demo.checks import checks
 from heliograph.apps.demo.demo import Demo
-from heliograph.apps.demo.scene import Scene
 
-__all__ = ["Check", "Demo", "Scene", "checks"]
+__all__ = ["Demo", "checks"]

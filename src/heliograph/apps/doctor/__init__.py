@@ -11,7 +11,6 @@ checking a gateway configuration requires the `gateway` extra.
 from __future__ import annotations
 
 from heliograph.apps.doctor.examination import examine
-from heliograph.apps.doctor.findings import Finding, Status
-from heliograph.apps.doctor.installation import extras, versions
+from heliograph.apps.doctor.findings import Finding
 
-__all__ = ["Finding", "Status", "examine", "extras", "versions"]
+__all__ = ["Finding", "examine"]

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.apps.collect.model import (
     ExponentialPoint,
@@ -21,9 +21,6 @@ from heliograph.plain import Plain
 from heliograph.web.panels import display_data as shapes
 from heliograph.web.panels.display_data import attributes, finite
 
-if TYPE_CHECKING:
-    from heliograph.apps.collect.traces import Trace
-
 _QUANTILES: Final = (0.5, 0.95, 0.99)
 
 
@@ -31,11 +28,6 @@ def sender(source: Source) -> str:
     """Return the name of the sending process: its instance ID, or else its service name."""
     instance = source.resource.get("service.instance.id")
     return str(instance or source.service)[:80]
-
-
-def trace(received: Trace) -> dict[str, Any]:
-    """Return a trace with its spans in start order, timed in nanoseconds from the trace's start."""
-    return shapes.trace(received.trace_id, [span(member) for member in received.spans])
 
 
 def span(received: Span, name: Callable[[Source], str] = sender) -> dict[str, Any]:

@@ -107,10 +107,6 @@ class RestartDetector:
     def _outage_ended_at(self, unit_id: int) -> int:
         return max(self._line_recovered_at, self._unit_recovered_at.get(unit_id, 0))
 
-    def recovered_at(self, unit_id: int) -> int:
-        """Return the end of a unit's latest outage, or of the latest unobserved period."""
-        return max(self._outage_ended_at(unit_id), self._observed_since)
-
     def detect(self, unit_id: int, since_ns: int) -> Restart:
         """Return whether a unit has restarted after `since_ns`."""
         if unit_id not in self._responsive_units:

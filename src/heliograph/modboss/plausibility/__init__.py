@@ -19,7 +19,7 @@ The rules are tolerant, so these errors go undetected:
 - A power without a unit that is 1000 times too low, which resembles a value in kW.
 """
 
-from heliograph.modboss.plausibility.checks import Doubt, Plausibility, doubts, summaries
+from heliograph.modboss.plausibility.checks import Doubt, Plausibility, summaries
 from heliograph.modboss.plausibility.watch import Watch, inspect, lasting
 
-__all__ = ["Doubt", "Plausibility", "Watch", "doubts", "inspect", "lasting", "summaries"]
+__all__ = ["Doubt", "Plausibility", "Watch", "inspect", "lasting", "summaries"]

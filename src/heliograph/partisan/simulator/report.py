@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Formats simulation results as JSON documents, tables and Markdown."""
+"""Formats simulation results as JSON documents and tables."""
 
 from __future__ import annotations
 
@@ -22,13 +22,6 @@ def document(result: Result) -> dict[str, Any]:
 def table(result: Result) -> tuple[tuple[str, ...], list[tuple[str, ...]]]:
     """Return the column names and the rows as strings."""
     return result.columns, [tuple(map(_format_cell, row)) for row in result.rows]
-
-
-def markdown(result: Result) -> str:
-    """Return the rows as a table in Markdown."""
-    columns, rows = table(result)
-    lines = [columns, tuple(["---:"] * len(columns)), *rows]
-    return "\n".join(f"| {' | '.join(line)} |" for line in lines) + "\n"
 
 
 def _format_cell(value: Any) -> str:

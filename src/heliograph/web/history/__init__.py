@@ -3,9 +3,9 @@
 
 from __future__ import annotations
 
-from heliograph.catalog.redaction import Secrets, sensitive_attributes
+from heliograph.catalog.redaction import Secrets
 from heliograph.web.history.batches import Series
 from heliograph.web.history.history import History
 from heliograph.web.history.worker import Worker
 
-__all__ = ["History", "Secrets", "Series", "Worker", "sensitive_attributes"]
+__all__ = ["History", "Secrets", "Series", "Worker"]
