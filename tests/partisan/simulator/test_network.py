@@ -22,6 +22,11 @@ def cluster(conditions: NetworkConditions | None = None) -> Network:
     return network
 
 
+def test_assigning_an_unknown_attribute_is_an_error() -> None:
+    with pytest.raises(AttributeError, match="condition"):
+        Network(1).condition = NetworkConditions(loss=1)
+
+
 def send(network: Network, sender: Atom, receiver: Atom, message: object) -> bool:
     return network.tell(sender, inputs.Send(receiver, SINK, message, ack=True))
 
