@@ -1,35 +1,44 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A node of this version works with a process that runs the last release, across restarts."""
+"""A node or gateway works with a process that runs the last release, across restarts."""
 
 from __future__ import annotations
 
 import asyncio
 import io
+import signal
 import subprocess
 import sys
 import zipfile
 from contextlib import asynccontextmanager
+from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 
-from heliograph.partisan import CallError, NotConnectedError
+from heliograph.apps.gateway.device_assignment import owner
+from heliograph.partisan import CausalConfig
+from tests.apps.gateway.fleet import GATEWAY_NAMES, Fleet
 from tests.released.releases import RECORDS_DIR, ROOT, Release
-from tests.support.cluster import make_node
+from tests.support.cluster import FAST_TIMERS, make_node
 from tests.support.ports import free_port
-from tests.support.processes import clean_environment
+from tests.support.processes import clean_environment, run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
-from tests.support.waiting import async_wait_until
+from tests.support.waiting import async_wait_until, wait_until
 
 pytestmark = pytest.mark.slow
 
+# A lost baseline must block a restarted node, instead of being hidden by a forced delivery.
+PROTOCOL = replace(FAST_TIMERS, causal=CausalConfig(max_wait=timedelta(hours=1)))
 OLD_NAME = "old@127.0.0.1"
 OLD_NODE = """
 import asyncio, sys
+from datetime import timedelta
 import heliograph
-from heliograph.partisan import Node
+from heliograph.partisan import CausalConfig, Node, ProtocolConfig
 
 async def main():
-    node = Node("old@127.0.0.1", listen=sys.argv[1], causal_labels=["jobs"])
+    protocol = ProtocolConfig(causal=CausalConfig(max_wait=timedelta(hours=1)))
+    node = Node("old@127.0.0.1", listen=sys.argv[1], causal_labels=["jobs"], protocol=protocol)
     jobs, news = node.register("jobs"), node.subscribe("news", replay=False)
     node.serve("test", "source_file", lambda: heliograph.__file__)
 
@@ -119,7 +128,7 @@ async def exchange_messages(node, address, source, round_number):
 
 def test_messages_calls_and_broadcasts_survive_a_restart_of_the_old_node(old_source):
     async def main():
-        async with make_node("new", causal_labels=["jobs"]) as node:
+        async with make_node("new", causal_labels=["jobs"], protocol=PROTOCOL) as node:
             for round_number in range(2):
                 address = f"127.0.0.1:{free_port()}"
                 async with old_node(old_source, address):
@@ -134,7 +143,7 @@ def test_messages_calls_and_broadcasts_survive_a_restart_of_the_new_node(old_sou
         address = f"127.0.0.1:{free_port()}"
         async with old_node(old_source, address):
             for round_number in range(2):
-                async with make_node("new", causal_labels=["jobs"]) as node:
+                async with make_node("new", causal_labels=["jobs"], protocol=PROTOCOL) as node:
                     await exchange_messages(node, address, old_source, round_number)
 
     asyncio.run(main())
@@ -201,7 +210,28 @@ def test_full_inbox_of_the_new_node_gets_every_message_despite_a_restart(old_sou
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("old_index", [0, 1])
+def test_gateways_share_devices_and_alarms_and_fail_over(old_source, tmp_path, old_index):
+    names = GATEWAY_NAMES[:2]
+    variables = {name: {} for name in names}
+    variables[names[old_index]] = {"PYTHONPATH": str(old_source)}
+    locate = [sys.executable, "-c", "import heliograph; print(heliograph.__file__)"]
+    assert run_process(*locate, **variables[names[old_index]]).stdout.startswith(str(old_source))
 
+    with Fleet(tmp_path) as fleet:
+        expected = {device: {owner(device, names)} for device in fleet.devices}
+        for name in names:
+            fleet.start_gateway(name, **variables[name])
+        wait_until(lambda: fleet.assignment() == expected, describe=fleet.assignment)
 
+        for device in fleet.devices.values():
+            device["flow_temp"] = 90.0
+        for gateway in fleet.gateways.values():
+            gateway.wait_for_event("gateway.alarm.raised", count=len(fleet.devices))
+            assert not gateway.events("gateway.peer.differs")
 
-
+        for victim, survivor in (names, reversed(names)):
+            fleet.gateways[victim].stop(signal.SIGKILL)
+            fleet.wait_until_shared(survivor)
+            fleet.start_gateway(victim, **variables[victim])
+            wait_until(lambda: fleet.assignment() == expected, describe=fleet.assignment)

@@ -129,27 +129,26 @@ def test_baseline_does_not_cover_a_sender_that_has_sent_its_own() -> None:
     assert contents(c.received(question, 0)) == ["question", "answer"]
 
 
-@pytest.mark.parametrize("sender_is_older", [False, True])
-def test_baseline_covers_a_reconnecting_sender_only_if_it_is_older(sender_is_older: bool) -> None:
+@pytest.mark.parametrize(("reconnecting", "expected"), [({A}, []), (set(), ["answer"])])
+def test_baseline_only_covers_a_present_sender_that_may_send_none(
+    reconnecting: set[Atom], expected: list[str]
+) -> None:
     a, b, restarted = make_order(A), make_order(B), make_order(C)
-    if not sender_is_older:
-        b.received_baseline(a.baseline(B, SINK, [], timestamp=1))
     a.emit(C, SINK, "question")
     b.received(a.emit(B, SINK, "question"), 0)
     b.receiver_down(C)
 
-    restarted.received_baseline(b.baseline(C, SINK, [], {A}, timestamp=1, reconnecting={A}))
+    restarted.received_baseline(b.baseline(C, SINK, [], {A}, 1, reconnecting))
 
-    delivered = contents(restarted.received(b.emit(C, SINK, "answer"), 0))
-    assert delivered == (["answer"] if sender_is_older else [])
+    assert contents(restarted.received(b.emit(C, SINK, "answer"), 0)) == expected
 
 
-def test_baseline_of_an_older_node_applies_only_to_its_receiver() -> None:
+def test_baseline_applies_only_to_its_receiver() -> None:
     a, b, c = make_order(A), make_order(B), make_order(C)
     _, to_c, _, to_b = (a.emit(node, SINK, node) for node in (C, C, B, B))
     b.received(to_b, 0)
     bystander = make_order(Atom("d"))
-    baseline = Causal(LABEL, B, SINK, [], ((A, 3),), [])
+    baseline = Causal(LABEL, B, SINK, [], ((A, 3),), (A, []))
 
     assert b.received_baseline(baseline) == [to_b]
     bystander.received_baseline(baseline)
@@ -157,14 +156,12 @@ def test_baseline_of_an_older_node_applies_only_to_its_receiver() -> None:
     assert c.received(to_c, 0) == []
 
 
-def test_order_holds_if_an_older_node_merges_a_baseline_into_its_clock() -> None:
-    a, b, c = make_order(A), make_order(B), make_order(C)
-    first, second = a.emit(C, SINK, 1), a.emit(C, SINK, 2)
-    b.received(a.baseline(B, SINK, [], timestamp=10), 0)
+def test_malformed_baseline_releases_nothing() -> None:
+    a, b = make_order(A), make_order(B)
+    _, second = a.emit(B, SINK, 1), a.emit(B, SINK, 2)
+    b.received(second, 0)
 
-    assert c.received(second, 0) == []
-    assert c.received(b.emit(C, SINK, 3), 0) == []
-    assert contents(c.received(first, 0)) == [1, 2, 3]
+    assert b.received_baseline(Causal(LABEL, B, SINK, [], ((A, 1),), [])) == []
 
 
 def test_baseline_covers_what_a_held_message_reveals_about_an_absent_sender() -> None:

@@ -13,7 +13,7 @@ from heliograph.partisan.protocol.acknowledged_messages import (
 )
 from heliograph.partisan.protocol.base_core import NAMES, REFUSED
 from heliograph.partisan.protocol.effects import Refused, Transmit, Undelivered
-from heliograph.partisan.protocol.heliograph_marks import has_per_name_stream, sender_retries
+from heliograph.partisan.protocol.heliograph_marks import has_per_name_stream
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire.messages import UNDEFINED, Ack, Clock, Forward
 from tests.partisan.protocol.support import (
@@ -67,7 +67,6 @@ def test_refused_name_uses_a_per_name_stream_until_it_drains() -> None:
     assert refuse(node, connection, first + 1) == []  # a duplicate refusal
     (_, apart) = node.core.delivery.streams()
     assert has_per_name_stream(apart.base)
-    assert sender_retries(apart.base)
 
     # The name is still unregistered, so only its first message is retransmitted.
     assert refuse(node, connection, apart.base + 1) == []

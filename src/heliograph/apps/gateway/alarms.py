@@ -77,7 +77,7 @@ class Alarm:
             texts = [given[name] for name in ("device", "mapping", "told_by")]
             value = float(given["value"])
             limit = float(given["limit"])
-            since = float(given.get("since", time.time()))  # earlier versions omit it
+            since = float(given.get("since", time.time()))  # older alarm files omit it
         except (KeyError, TypeError) as error:
             raise ValueError(f"invalid alarm {given!r}: {error!r}") from None
         if side not in ("above", "below") or type(raised) is not bool:

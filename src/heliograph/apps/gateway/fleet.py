@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from heliograph.apps.gateway import events
 from heliograph.apps.gateway.alarms import Alarm, AlarmWatch
 from heliograph.apps.gateway.config.gateway_config import GatewayConfig
-from heliograph.apps.gateway.device_assignment import Sharing, identities, owner
+from heliograph.apps.gateway.device_assignment import Sharing, identities
 from heliograph.apps.gateway.peers import Peers, check_membership, make_node
 
 if TYPE_CHECKING:
@@ -121,7 +121,7 @@ class Fleet:
         if self.peers is not None:
             others = self.peers.living
             files = self.peers.files | files
-        return self._sharing.see(self._identities, others, time.monotonic_ns(), files)
+        return self._sharing.see(files, others, time.monotonic_ns())
 
     def take(self) -> frozenset[str]:
         """Return the devices to start polling now."""
@@ -142,10 +142,7 @@ class Fleet:
         for name, polled in polled_by_gateway.items():
             if device in polled:
                 return name
-        # Older gateways don't report which devices they poll.
-        silent = self.living - polled_by_gateway.keys() - {self._name}
-        presumed_owner = owner(device, self.living)
-        return presumed_owner if presumed_owner in silent else None
+        return None
 
     # -- Notifying peers --------------------------------------------------------------------------
 
@@ -194,7 +191,5 @@ class Fleet:
             events.STATE_PEERS.execute({"peers_differing": differing}, {})
 
     def _report_difference(self, peer: str) -> None:
-        metadata: events.PeerDiffersMetadata = {"gateway": self._name, "peer": peer}
-        if self.differences[peer]:
-            metadata["devices"] = self.differences[peer]
-        events.PEER_DIFFERS.execute({}, metadata)
+        devices = self.differences[peer]
+        events.PEER_DIFFERS.execute({}, {"gateway": self._name, "peer": peer, "devices": devices})

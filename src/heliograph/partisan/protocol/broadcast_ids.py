@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The message IDs of topics, which carry sequence numbers and trace context.
 
-Erlang nodes and older heliograph nodes treat an ID as opaque and forward it unchanged. Everything
-that gap detection and tracing need is therefore part of the ID, and the payload stays as it is:
+Erlang nodes treat an ID as opaque and forward it unchanged. Everything that gap detection and
+tracing need is therefore part of the ID, and the payload stays as it is:
 
 ```text
 message   "hgm" | incarnation, 6 bytes | began | sequence | sent | previous | trace context
@@ -90,7 +90,7 @@ def _has_layout(message_id: bytes, kinds: bytes | tuple[bytes, ...]) -> bool:
 
 
 def parse_stamp(message_id: Term) -> Stamp | None:
-    """Parse a message ID. Return None if an Erlang node or an older version has assigned it."""
+    """Parse a message ID. Return None if an Erlang node has assigned it."""
     if type(message_id) is bytes and _has_layout(message_id, (MESSAGE, EVICTED)):
         stamp = Stamp._make(_LAYOUT.unpack_from(message_id))
         if stamp.sequence > 0:

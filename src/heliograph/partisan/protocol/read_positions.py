@@ -7,8 +7,8 @@ As it exits or leaves, a node sends its neighbors two kinds of ID for each subsc
 *   A `default` covers the streams that the node has not heard of. It has the node's incarnation and
     start time, and means that other nodes' streams that began after that time are entirely unread.
 
-Older versions ignore both. A neighbor keeps them until a node of that name connects, and then
-announces the unread messages to it.
+A neighbor keeps them until a node of that name connects, and then announces the unread messages to
+it.
 """
 
 from __future__ import annotations

@@ -92,7 +92,7 @@ class Topic(BroadcastHandler):
         self._owner = owner
         self._cache: OrderedDict[Any, _Entry] = OrderedDict()
         self._streams: dict[tuple[bytes, int], Stream] = {}
-        self._foreign_ids: dict[Any, None] = {}  # assigned by Erlang nodes and older versions
+        self._foreign_ids: dict[Any, None] = {}  # assigned by Erlang nodes
         self._last_sent: Stamp | None = None
 
     @property

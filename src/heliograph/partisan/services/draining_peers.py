@@ -4,7 +4,7 @@
 A call that crosses the closing connections gets no response, so its caller can't know whether it
 has started. Callers that keep retrying during the drain would be certain to send some of those.
 
-A notice has the form of a request's cancellation, which older versions accept without a response.
+A notice has the form of a request's cancellation.
 """
 
 from __future__ import annotations

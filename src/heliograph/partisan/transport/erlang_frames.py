@@ -1,9 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Rewriting of frames for peers that may be Erlang nodes.
 
-Heliograph nodes distinguish `""` from `b""` by an encoding that crashes recent Erlang VMs. It can't
-be replaced everywhere, because heliograph 0.2.0 reads no other encoding as `""`. A frame is often
-encoded before its receiver is known, so each link rewrites the few frames that contain one.
+Heliograph nodes distinguish `""` from `b""` by an encoding that crashes recent Erlang VMs. A frame
+is often encoded before its receiver is known, so each link rewrites the few frames that contain it.
 """
 
 from __future__ import annotations

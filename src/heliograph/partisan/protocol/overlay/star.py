@@ -192,7 +192,7 @@ class ClientServer(_FixedTopology):
         if peer in self._reconnect_attempts:
             self._reconnect_attempts[peer] = 0
         elif needs_introduction and self._introduce:
-            # Servers also use the label `client`, the only one that version 0.2.0 understands.
+            # The label `client` marks any introduction, including a server's.
             effects.append(Send((spec,), Custom((_CLIENT, self.spec.term()))))
         return effects
 
