@@ -122,7 +122,8 @@ async def exchange_messages(node, address, source, round_number):
     with node.register("results") as results:
         jobs = [(round_number, position) for position in range(3)]
         for job in jobs:
-            await node.send(OLD_NAME, "jobs", job, causal="jobs", ack=True)
+            # The last job is never resent, so after a restart, only a baseline can cover it.
+            await node.send(OLD_NAME, "jobs", job, causal="jobs", ack=job != jobs[-1])
         assert [await receive_new(results, round_number) for _ in jobs] == jobs
 
 
