@@ -158,8 +158,8 @@ def test_thread_inherits_fields_through_a_copied_context() -> None:
 
 
 def _bind_and_report(fields: Mapping[str, Any], queue: Any) -> None:
-    heliograph.bind(fields)
-    queue.put(dict(heliograph.bound()))
+    with heliograph.bind(fields):
+        queue.put(dict(heliograph.bound()))
 
 
 @pytest.mark.medium

@@ -158,7 +158,7 @@ stopping = threading.Event()
 signal.signal(signal.SIGTERM, lambda *_: stopping.set())
 otel.configure(service_name="mill", auto_instrument=True, exit_timeout=20)
 logging.basicConfig(filename="mill.log")
-heliograph.bind(region="north")
+heliograph.bind(region="north").keep()
 settings = {"bootstrap.servers": os.environ["KAFKA_SERVERS"], "group.id": "mill"}
 consumer = confluent_kafka.Consumer(settings | {"auto.offset.reset": "earliest"})
 consumer.subscribe(["mail"])

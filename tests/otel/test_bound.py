@@ -117,10 +117,10 @@ def test_bound_fields_reach_all_telemetry_of_a_request(tmp_path: Path) -> None:
 
 @pytest.fixture
 def export(telemetry: Telemetry, collector: FakeCollector) -> Callable[..., FakeCollector]:
-    """Export the events of a function, which may leave fields bound in its copied context."""
+    """Export the events of a function, which may leave fields bound in its enclosing block."""
 
     def run(function: Callable[[], object], **options: Any) -> FakeCollector:
-        with exporting(collector, SHOP, telemetry=telemetry, **options):
+        with exporting(collector, SHOP, telemetry=telemetry, **options), heliograph.bind():
             contextvars.copy_context().run(function)
         return collector
 
@@ -154,7 +154,7 @@ def test_span_ignores_the_fields_of_another_context_that_ends_it(
     telemetry: Telemetry, export: Callable[..., FakeCollector]
 ) -> None:
     def end(checkout: Any) -> None:
-        heliograph.bind(tenant="ajax", region="south")
+        heliograph.bind(tenant="ajax", region="south").keep()
         checkout.__exit__(None, None, None)
 
     def work() -> None:
@@ -246,9 +246,9 @@ def test_incoming_baggage_only_binds_accepted_names(
             assert heliograph.bound() == {"tenant": "acme", "seat": 7, "vip": True, "lane": "fast"}
             heliograph.bind(tenant="ajax")
             assert heliograph.bound()["tenant"] == "ajax"
-        assert heliograph.bound() == {"tenant": "ajax"}
+        assert heliograph.bound() == {}
         with telemetry.propagator.extract({"baggage": "seat=first,vip=perhaps"}):
-            assert heliograph.bound() == {"tenant": "ajax"}
+            assert heliograph.bound() == {}
 
     export(work, baggage="lane")
     with context_of("tenant", "acme"):

@@ -206,8 +206,7 @@ class Ending(SpanProcessor):
         print(span.to_json(None))
 
 add(Ending())
-heliograph.bind(step="first")
-with library_span("job"):
+with heliograph.bind(step="first"), library_span("job"):
     heliograph.bind(step="last", user="ann")
 """
     (job,) = processed_spans(script, collector)

@@ -617,7 +617,7 @@ from heliograph import otel
 
 otel.configure(auto_instrument=True, exit_timeout=120)
 trace.get_tracer_provider().add_span_processor(SpanProcessor())
-heliograph.bind(plan="free")
+heliograph.bind(plan="free").keep()
 tracer = trace.get_tracer("library")
 with tracer.start_as_current_span("GET", kind=trace.SpanKind.SERVER, attributes={"tenant": "a"}):
     heliograph.bind(tenant="b", plan="paid", user="ada")

@@ -173,7 +173,7 @@ from opentelemetry import trace
 
 otel.configure(auto_instrument=True, exit_timeout=60)
 tracer = trace.get_tracer("kafka")
-heliograph.bind(hotel="Blue")
+heliograph.bind(hotel="Blue").keep()
 for number, guest in enumerate(["acme", None, "initech", None]):
     with tracer.start_as_current_span("recv", kind=trace.SpanKind.CONSUMER):
         message = tracer.start_span(f"message {number}", kind=trace.SpanKind.CONSUMER)
@@ -213,7 +213,7 @@ def receive(guest):
         span = tracer.start_span(guest, kind=trace.SpanKind.CONSUMER)
     return contextvars.copy_context().run, handle, span
 
-with ThreadPoolExecutor(1) as pool, eval(sys.argv[1]):
+with ThreadPoolExecutor(1) as pool, heliograph.bind(), eval(sys.argv[1]):
     jobs = []
     for guest in "ann", "bob", "cy":
         heliograph.bind(guest=guest)
@@ -249,7 +249,7 @@ tracer = trace.get_tracer("queue")
 for name, guest in ("first", "ann"), ("second", None):
     with tracer.start_as_current_span("receive", kind=trace.SpanKind.CONSUMER):
         span = tracer.start_span(name, kind=trace.SpanKind.CONSUMER)
-    heliograph.bind(hotel="Blue")
+    heliograph.bind(hotel="Blue").keep()
     with heliograph.bind(step="decode"):
         pass
     with trace.use_span(span, end_on_exit=True):
@@ -297,7 +297,7 @@ tracer = trace.get_tracer("worker")
 def process(name, guest):
     receive = tracer.start_span("receive", kind=trace.SpanKind.CONSUMER)
     with tracer.start_as_current_span(name, kind=trace.SpanKind.CONSUMER):
-        in_child = sys.argv[1] == "child"
+        in_child = sys.argv[1] != "message"
         with tracer.start_as_current_span("child") if in_child else contextlib.nullcontext():
             receive.end()
             if guest:
@@ -313,6 +313,13 @@ def test_field_ends_with_its_message_if_the_receive_span_ends_late(collector):
     run_script(LATE_RECEIVE, "message", export_to=collector)
 
     assert collector.span("first").attributes["guest"] == "acme"
+    assert "guest" not in collector.span("second").attributes
+
+
+def test_field_is_rejected_if_a_child_span_ends_the_receive_span_outside_a_block(collector):
+    stderr = run_script(LATE_RECEIVE, "child without a block", export_to=collector).stderr
+
+    assert "did not bind guest" in stderr
     assert "guest" not in collector.span("second").attributes
 
 

@@ -39,6 +39,7 @@ from typing import Final, TypeGuard
 from opentelemetry.context import Context, create_key
 from opentelemetry.trace import Span, get_current_span
 
+from heliograph._core.context import MessageBlock
 from heliograph.otel.recording.current_span import CURRENT_CONTEXT, EMPTY_CONTEXT, ContextSpan
 from heliograph.otel.recording.with_statements import is_exiting_with_statement, is_part_of_exit
 
@@ -126,16 +127,20 @@ def _unwind_inner_spans(span: ContextSpan, innermost: Span) -> None:
 class ContextBlock:
     """A context manager that attaches a context, and applies the rules above on exit.
 
+    It also ends the fields that are bound in it.
+
     Args:
         derive: Receives the current context on entry, and returns the one to attach.
     """
 
-    __slots__ = ("_context", "_derive", "_previous", "_token")
+    __slots__ = ("_bindings", "_context", "_derive", "_previous", "_token")
 
     def __init__(self, derive: Callable[[Context], Context]) -> None:
         self._derive = derive
+        self._bindings = MessageBlock()
 
     def __enter__(self) -> None:
+        self._bindings.__enter__()
         self._previous = CURRENT_CONTEXT.get()
         # The ID isn't `self`, or each context would keep all of its predecessors alive.
         self._context = Context({**self._derive(self._previous), _BLOCK_ID_KEY: object()})
@@ -145,12 +150,14 @@ class ContextBlock:
         attached = CURRENT_CONTEXT.get()
         if attached is self._context:
             self._restore(attached)
+            self._bindings.end(hand_over=True)
             return
         ending = self._classify_end(attached, caller=sys._getframe(1))
         if ending is _Ending.OUTLIVED:
             self._hand_over(attached)
         elif ending is not _Ending.SUPERSEDED:
             self._restore(attached)
+        self._bindings.end(hand_over=ending not in {_Ending.OUTLIVED, _Ending.SUPERSEDED})
 
     def _classify_end(self, attached: Context, caller: FrameType) -> _Ending:
         if self._has_open_span(attached):  # as after a framework's "before request" hook
