@@ -241,3 +241,12 @@ async def test_polling_stops_at_the_end_of_the_events_block(shop) -> None:
 
         assert polling_tasks
         await async_wait_until(lambda: all(task.done() for task in polling_tasks))
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(("text", "stays_sensitive"), [("false", True), ("true", False)])
+def test_string_as_the_sensitive_flag_is_parsed(text: str, stays_sensitive: bool) -> None:
+    documents = catalogs.read("phoenix", sensitive=text).documents
+
+    [phoenix] = [document for document in documents if document.name == "phoenix"]
+    assert any(field.sensitive for field in phoenix.fields.values()) is stays_sensitive

@@ -3,7 +3,9 @@
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Final, TypeVar
+
+_Value = TypeVar("_Value")
 
 SPELLINGS: Final = "true or false, 1 or 0, yes or no, or on or off"
 _TRUE: Final = frozenset({"true", "1", "yes", "on"})
@@ -23,3 +25,8 @@ def parse_flag(text: str) -> bool:
     if word not in _TRUE and word not in _FALSE:
         raise ValueError(f"invalid flag {text!r}: expected {SPELLINGS}")
     return word in _TRUE
+
+
+def parse_flag_argument(value: _Value | str) -> _Value | bool:
+    """Parse an argument with `parse_flag` if it is a string, and otherwise return it unchanged."""
+    return parse_flag(value) if isinstance(value, str) else value

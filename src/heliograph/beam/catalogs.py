@@ -15,6 +15,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from heliograph._util.files.problems import FileProblem, did_you_mean
+from heliograph._util.flags import parse_flag_argument
 from heliograph.catalog import Catalog
 from heliograph.catalog import load as load_any
 from heliograph.catalog.errors import PatternError, UnknownCatalogError
@@ -79,7 +80,7 @@ def read(
     Raises:
         CatalogError: A catalog is invalid or unknown.
     """
-    if sensitive:
+    if parse_flag_argument(sensitive):
         return Catalog([_without_sensitivity(document) for document in read(given).documents])
     if isinstance(given, Catalog):
         if any(document.name == _OBSERVER_NAME for document in given.documents):

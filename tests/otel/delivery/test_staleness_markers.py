@@ -103,9 +103,9 @@ def test_markers_are_opt_in(
     assert [prometheus.values(name) for name in METRICS] == [expected, expected]
 
 
-def test_string_argument_is_rejected(start_plant, prometheus):
+def test_argument_that_is_not_a_flag_is_rejected(start_plant, prometheus):
     with pytest.raises(otel.ConfigurationError, match="staleness_markers"):
-        start_plant(prometheus, staleness_markers="false")
+        start_plant(prometheus, staleness_markers="never")
 
 
 @pytest.mark.medium

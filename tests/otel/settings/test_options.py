@@ -161,27 +161,64 @@ def flags_of(function):
     return [name for name in parameter_defaults(function) if "bool" in parameters[name].annotation]
 
 
-@pytest.mark.parametrize("flag", sorted({*flags_of(configure)} - {"staleness_markers"}))
-@pytest.mark.parametrize(("value", "effect"), [("false", True), ("true", True), ("", False)])
-def test_string_as_a_flag_is_logged_with_its_effect(flag, value, effect, caplog):
-    resolve_settings(Options(**{flag: effect}), {})
-    assert caplog.messages == []
+@pytest.mark.security
+@pytest.mark.parametrize("flag", flags_of(configure))
+@pytest.mark.parametrize(("text", "value"), [("false", False), ("1", True), ("", False)])
+def test_string_as_a_flag_is_parsed(flag, text, value, caplog):
+    options = Options(**{flag: text})
+    resolve_settings(options, {})
 
-    resolve_settings(Options(**{flag: value}), {})
-    (line,) = caplog.messages
-    assert line.startswith(flag)
-    assert f"counts as {effect}" in line
-
-
-def test_string_as_staleness_markers_is_only_rejected(caplog):
-    with pytest.raises(ConfigurationError, match="staleness_markers"):
-        configure("none", staleness_markers="true")
-
+    assert getattr(options, flag) is value
     assert caplog.messages == []
 
 
-@pytest.mark.parametrize("flag", flags_of(instrument))
-def test_instrument_logs_a_string_as_a_flag(flag, telemetry, caplog):
-    instrument(telemetry=telemetry, **{flag: "false"}).shutdown()
+@pytest.mark.parametrize(
+    ("function", "flag"),
+    [(function, flag) for function in (configure, instrument) for flag in flags_of(function)],
+)
+def test_other_string_as_a_flag_is_rejected(function, flag, telemetry):
+    with pytest.raises(ConfigurationError, match=f"{flag} is 'flase'; .*true or false"):
+        function(telemetry=telemetry, **{flag: "flase"})
 
-    assert f"{flag} is the string 'false'" in caplog.text
+
+def test_instrument_parses_a_string_as_a_flag(telemetry):
+    default_propagator = telemetry.propagator
+
+    with instrument(telemetry=telemetry, propagate="false"):
+        assert telemetry.propagator is default_propagator
+
+
+def test_string_as_the_flag_of_attribute_limits_is_parsed_or_rejected():
+    options = Options(attribute_limits=AttributeLimits(text=9, messages="false"))
+    assert options.attribute_limits == AttributeLimits(text=9, messages=False)
+
+    with pytest.raises(ConfigurationError, match="messages='flase'"):
+        resolve_settings(Options(attribute_limits=AttributeLimits(messages="flase")), {})
+
+
+@pytest.mark.parametrize("flag", ["auto_instrument", "transport_spans", "staleness_markers"])
+@pytest.mark.parametrize(("text", "value"), [("1", True), ("Yes", True), ("off", False)])
+def test_own_variable_accepts_the_spellings_of_an_argument(flag, text, value, caplog):
+    settings = resolve_settings(Options(), {f"HELIOGRAPH_{flag.upper()}": text})
+
+    assert getattr(settings, flag) is value
+    assert caplog.messages == []
+
+
+@pytest.mark.parametrize("name", ["AUTO_INSTRUMENT", "REDACT_SECRETS", "STRICT_VARIABLES"])
+def test_invalid_flag_in_an_own_variable_is_logged_or_raised_in_strict_mode(name, caplog):
+    variables = {f"HELIOGRAPH_{name}": "flase"}
+
+    assert not resolve_settings(Options(), variables).auto_instrument
+    [message] = caplog.messages
+    assert message.startswith(f"HELIOGRAPH_{name} is 'flase'")
+    with pytest.raises(ConfigurationError, match=name):
+        resolve_settings(Options(), variables, strict=True)
+
+
+def test_instrument_logs_an_invalid_redaction_variable(telemetry, monkeypatch, caplog):
+    monkeypatch.setenv("HELIOGRAPH_REDACT_SECRETS", "flase")
+
+    instrument(telemetry=telemetry).shutdown()
+
+    assert "HELIOGRAPH_REDACT_SECRETS is 'flase'" in caplog.text
