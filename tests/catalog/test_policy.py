@@ -106,7 +106,10 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
 
 
 def list_in_project(*files: str) -> None:
-    entries = [f'[[tool.heliograph.catalogs]]\ncatalog = "{file}"\n' for file in files]
+    entries = [
+        f'[[tool.heliograph.catalogs]]\ncatalog = "{file}"\npython = "events_{number}.py"\n'
+        for number, file in enumerate(files)
+    ]
     Path("pyproject.toml").write_text("".join(entries))
 
 

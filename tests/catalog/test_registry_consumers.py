@@ -111,7 +111,8 @@ class Site:
             entry = f"[heliograph.catalogs]\n{name} = {package}:events.yaml\n"
             self.write(f"{info}/entry_points.txt", entry)
         elif source == "project":
-            self.write("pyproject.toml", f'[[tool.heliograph.catalogs]]\ncatalog = "{file}"\n')
+            entry = f'catalog = "{file}"\npython = "generated.py"'
+            self.write("pyproject.toml", f"[[tool.heliograph.catalogs]]\n{entry}\n")
         elif source == "environment":
             self.monkeypatch.setenv("HELIOGRAPH_CATALOGS", file)
         elif source == "imported module":

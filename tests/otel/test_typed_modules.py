@@ -85,7 +85,8 @@ def import_module(text: str) -> None:
 
 def list_file(text: str) -> None:
     Path("mill.yaml").write_text(text)
-    Path("pyproject.toml").write_text('[[tool.heliograph.catalogs]]\ncatalog = "mill.yaml"\n')
+    entry = 'catalog = "mill.yaml"\npython = "mill_events.py"'
+    Path("pyproject.toml").write_text(f"[[tool.heliograph.catalogs]]\n{entry}\n")
 
 
 def emit(telemetry: heliograph.Telemetry) -> None:

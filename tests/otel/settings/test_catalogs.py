@@ -70,7 +70,7 @@ def test_catalog_is_selected_by_pyproject(project):
 
 @pytest.mark.medium
 def test_project_catalog_is_found_from_any_working_directory(project, tmp_path_factory, receiver):
-    (project / "pyproject.toml").write_text(TABLE)
+    (project / "pyproject.toml").write_text(TABLE + 'python = "own_events.py"\n')
     (project / "own.yaml").write_text(SECRET)
     (project / "app").mkdir()
     service = project / "app" / "service.py"

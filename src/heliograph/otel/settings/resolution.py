@@ -17,6 +17,7 @@ from heliograph._core.declared_catalogs import declared
 from heliograph.catalog import Catalog
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.exported import otel_instrument
+from heliograph.catalog.find import discover_catalogs
 from heliograph.otel.process import hooks
 from heliograph.otel.process.bridge_registry import registry
 from heliograph.otel.settings.catalogs import select_catalogs
@@ -33,6 +34,7 @@ from heliograph.otel.settings.configuration import (
     resolve_undeclared,
 )
 from heliograph.otel.settings.defined_metrics import DefinedMetrics
+from heliograph.otel.settings.forgettable_catalogs import reject_forgettable_catalogs
 from heliograph.otel.settings.propagation import PROPAGATORS_ERROR
 from heliograph.otel.settings.repeated_setup import (
     EXPLICIT_PROVIDER,
@@ -101,6 +103,17 @@ def _reject_metric_clashes(options: CommonOptions, catalog: Catalog) -> None:
         raise ConfigurationError([Fault("metrics", problem, fix) for problem in problems])
 
 
+def _check_discovered_catalogs(options: CommonOptions, catalog: Catalog) -> None:
+    """Check the catalogs that protect exported fields, except those that `catalogs=` names."""
+    # A `Catalog` may be the result of `load()`, which discovers its documents.
+    is_named = not (options.catalogs is None or isinstance(options.catalogs, Catalog))
+    documents = [] if is_named else [*catalog.documents]
+    if options.catalogs is not None and options.undeclared == "export":
+        selected = {document.name for document in catalog.documents}
+        documents += [other for other in discover_catalogs() if other.name not in selected]
+    reject_forgettable_catalogs(documents)
+
+
 def _disabled_hooks(argument: Any) -> Collection[str]:
     env = Environment()
     valid = (*hooks.HOOK_NAMES, hooks.ALL_HOOKS)
@@ -132,6 +145,7 @@ def resolve_pipeline_setup(options: Options) -> PipelineSetup:
         return PipelineSetup(
             options, identify_pipeline_setup(Options(), settings, catalog), settings
         )
+    _check_discovered_catalogs(options, catalog)
     _reject_metric_clashes(options, catalog)
     return PipelineSetup(options, identify_pipeline_setup(options, settings, catalog), settings)
 
@@ -145,6 +159,7 @@ def resolve_provider_setup(options: InstrumentOptions) -> ProviderSetup:
         raise ConfigurationError(env.faults)  # the remaining checks rely on the types
     if PROPAGATORS_ERROR is not None:
         env.faults.append(PROPAGATORS_ERROR)
+    env.check_own_variables()
     undeclared_policy = resolve_undeclared(options.undeclared, env)
     explicit_providers = {
         "logs": options.logger_provider,
@@ -165,6 +180,8 @@ def resolve_provider_setup(options: InstrumentOptions) -> ProviderSetup:
     for signal in env.report_errors():
         del providers[signal], targets[signal]
     catalog = select_catalogs(options.catalogs)
+    if not env.flag("OTEL_SDK_DISABLED"):
+        _check_discovered_catalogs(options, catalog)
     _reject_metric_clashes(options, catalog)
     identity = identify_provider_setup(options, catalog, targets, undeclared_policy, providers)
     return ProviderSetup(options, identity, providers)
