@@ -277,12 +277,39 @@ def test_node_exits_when_its_output_is_closed() -> None:
         assert one.process.wait(WAIT_TIMEOUT_S) == 0
 
 
-@pytest.mark.thorough
-def test_tls_options_without_a_certificate_print_a_warning() -> None:
-    with command("--name", "py1@127.0.0.1", "--tls-ca-file", "ca.pem") as process:
-        _, stderr = process.communicate("leave\n", timeout=WAIT_TIMEOUT_S)
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        (["--tls-ca-file", "ca.pem"], "need --tls-certificate"),
+        (["--tls-ca-file", ""], "need --tls-certificate"),
+        (["--tls-key", "a.key"], "need --tls-certificate"),
+        (["--tls-bind-names"], "need --tls-certificate"),
+        (["--tls-certificate", "a.pem"], "needs --tls-ca-file"),
+        (["--tls-certificate", "a.pem", "--tls-ca-file", ""], "empty"),
+        (["--allow", "everyone"], "everyone"),
+    ],
+)
+def test_incomplete_tls_options_or_an_invalid_network_are_usage_errors(
+    run_cli: RunCli, options: list[str], expected: str
+) -> None:
+    result = run_cli("cluster", "node", "--name", "py1@127.0.0.1", *options)
 
-    assert "TLS is off" in stderr
+    assert result.exit_code == 2
+    assert expected in result.stderr
+
+
+@pytest.mark.thorough
+def test_node_only_listens_beyond_loopback_if_it_is_protected() -> None:
+    options = ["--name", "py1@127.0.0.1", "--listen", "0.0.0.0:0", "--advertise", "127.0.0.1:1"]
+    with command(*options) as process:
+        _, stderr = process.communicate("leave\n", timeout=WAIT_TIMEOUT_S)
+    assert process.returncode != 0
+    assert "HELIOGRAPH_CLUSTER_SECRET" in stderr
+
+    with command(*options, "--allow", "127.0.0.0/8") as process:
+        process.communicate("leave\n", timeout=WAIT_TIMEOUT_S)
+    assert process.returncode == 0
 
 
 @pytest.mark.thorough
