@@ -14,6 +14,7 @@ import ctypes
 import gc
 import logging
 import os
+import secrets
 import sys
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager, suppress
@@ -311,7 +312,7 @@ async def web_service() -> None:
 
     # Instead of the page's timers, each flush writes one batch and one snapshot of the metrics.
     with patch.multiple(recorder, _WRITE_INTERVAL_S=TIMEOUT_S, _SNAPSHOT_INTERVAL_S=0):
-        web.asgi(page=web.Page(directory=Path("page")))
+        web.asgi(page=web.Page(directory=Path("page"), token=secrets.token_urlsafe()))
         await count("FastAPI request, live page", request, flush_and_write_history)
 
 

@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 from benchmarks.gateway.load import PATIENCE, plant
 from benchmarks.harness import Row
 from heliograph.apps.free_ports import reserve_ports
+from heliograph.web.page.generated_token import load_token
 from tests.apps.demo.browser import Browser, Page
 
 if TYPE_CHECKING:
@@ -103,13 +104,14 @@ def rows(effort: Effort) -> Iterator[Row]:
         )
         [port] = stack.enter_context(reserve_ports(1))
         file = write_config(directory, stack.enter_context(plant(devices)), port)
+        token = load_token(str(file), file.with_suffix(".page"))  # where the gateway looks for it
         command = [sys.executable, "-m", "heliograph", "gateway", str(file)]
         log = stack.enter_context((directory / "gateway.log").open("wb"))
         gateway = stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log))
         stack.callback(gateway.terminate)
         browser = Browser(Path(chromium), directory)
         stack.callback(browser.close)
-        url = f"http://127.0.0.1:{port}/"
+        url = f"http://127.0.0.1:{port}/{token.value}/"
         wait_for_devices(url)
         page = stack.enter_context(browser.page("about:blank"))
         page.call("Page.addScriptToEvaluateOnNewDocument", {"source": RECORD_RENDER_TIME})

@@ -65,6 +65,7 @@ def sentry() -> None:
 
 MANUAL_SDK = "OpenTelemetry SDK, manual setup"
 PAGE = "heliograph with its page"
+PAGE_TOKEN = "the-benchmarks-token"
 STABLE_HTTP = "heliograph with the stable HTTP conventions"
 KINDS = {
     "heliograph": heliograph,
@@ -107,7 +108,8 @@ def with_page(app: Any, database: str) -> Any:
 
     from heliograph import web
 
-    app.mount("/telemetry", web.asgi(page=web.Page(directory=Path(database).with_name("page"))))
+    page = web.Page(directory=Path(database).with_name("page"), token=PAGE_TOKEN)
+    app.mount("/telemetry", web.asgi(page=page))
     tracer = trace.get_tracer("shop")
 
     def put_prices() -> None:

@@ -25,9 +25,10 @@ from typing import TYPE_CHECKING, Any
 
 from benchmarks.harness import Row, compared
 from benchmarks.service import OURS, PATIENCE, PLAIN, Collector, Service, added, requests
-from benchmarks.service.shop import MANUAL_SDK, PAGE
+from benchmarks.service.shop import MANUAL_SDK, PAGE, PAGE_TOKEN
 from heliograph.apps.collect import Receiver
 from tests.apps.demo.browser import Browser
+from tests.web.page.layout_checks import wait_across_reload
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -54,7 +55,8 @@ RECORD_RENDER_TIME = """new MutationObserver((_, observer) => {
 def poll(service: Service, since: str = "") -> Any:
     """Poll for updates, as an open page does every two seconds."""
     address = f"{service.url}/telemetry/latest?since={since}"
-    with urllib.request.urlopen(address, timeout=PATIENCE) as response:
+    request = urllib.request.Request(address, headers={"Authorization": f"Bearer {PAGE_TOKEN}"})
+    with urllib.request.urlopen(request, timeout=PATIENCE) as response:
         return json.load(response)
 
 
@@ -91,6 +93,8 @@ def render_times(link: str, times: int, directory: Path) -> Iterator[float]:
         closing(Browser(Path(chromium), directory)) as browser,
         browser.page("about:blank") as page,
     ):
+        page.call("Page.navigate", {"url": f"{link.partition('#')[0]}#token={PAGE_TOKEN}"})
+        wait_across_reload(page, "document.querySelector('#route-list button')")
         page.call("Page.addScriptToEvaluateOnNewDocument", {"source": RECORD_RENDER_TIME})
         for number in range(times):
             page.do("window.drawn = 0")

@@ -29,6 +29,7 @@ from heliograph.cli.output import Output
 from tests.support.cli import RunCli
 from tests.support.http_client import http_get, http_request
 from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, traces_request
+from tests.support.page_tokens import read_link
 from tests.support.processes import clean_environment, run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
@@ -117,7 +118,7 @@ def test_received_data_is_printed_and_summarized() -> None:
 @pytest.mark.thorough
 def test_received_data_also_appears_on_the_page() -> None:
     with collecting(*FREE_PORTS, "--web", "127.0.0.1:0") as collector:
-        page = collector.read_stderr().split()[-1]
+        page = read_link(collector.read_stderr())
         http, _ = addresses(collector.read_stderr())
         assert send(http) == 200
         items = json.loads(http_get(f"{page}latest"))["items"]

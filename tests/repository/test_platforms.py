@@ -26,15 +26,18 @@ with otel.configure(service_name="till"), heliograph.span("till.sale", {"country
 """
 PAGE = """
 import asyncio
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 import heliograph
 from heliograph import otel, web
+from heliograph.web.page.generated_token import load_token
 from heliograph.apps.asgi_server import HttpServer
 
 async def main():
     async with HttpServer(web.asgi(page=True), "127.0.0.1", 0) as server:
         def get(path):
-            with urlopen(f"http://127.0.0.1:{server.port}/{path}") as response:
+            headers = {"Authorization": f"Bearer {load_token('till').value}"}
+            request = Request(f"http://127.0.0.1:{server.port}/{path}", headers=headers)
+            with urlopen(request) as response:
                 return response.read().decode()
 
         assert "<html" in await asyncio.to_thread(get, "")

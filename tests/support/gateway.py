@@ -149,10 +149,16 @@ class RunningGateway:
         predicate = expected if callable(expected) else lambda values: values == expected
         await _poll(lambda: self.metric(name), predicate)
 
-    async def page(self, path: str = "/state") -> Any:
-        """Return the JSON that the gateway's page loads from `path`, once the page is listening."""
+    async def page_url(self) -> str:
+        """Return the link to the gateway's page, with its token, once the page is listening."""
         port = await async_wait_until(lambda: self.gateway.page_port)
-        return json.loads(await asyncio.to_thread(http_get, f"http://127.0.0.1:{port}{path}"))
+        token = (self.directory / "gateway.page").read_text("ascii").strip()
+        return f"http://127.0.0.1:{port}/{token}/"
+
+    async def page(self, path: str = "/state") -> Any:
+        """Return the JSON that the gateway's page loads from `path`."""
+        url = await self.page_url() + path.removeprefix("/")
+        return json.loads(await asyncio.to_thread(http_get, url))
 
     async def wait_for_page(self, predicate: Callable[[Any], object], path: str = "/state") -> Any:
         """Wait until the result of `page` satisfies `predicate`, and return it."""

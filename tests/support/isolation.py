@@ -9,6 +9,7 @@ import signal
 import sys
 import tempfile
 from contextlib import suppress
+from pathlib import Path
 
 # These would change the results, or send test data to a real backend.
 REMOVED_PREFIXES = ("HELIOGRAPH_", "OTEL_", "PROMETHEUS_", "ERL_")
@@ -67,6 +68,9 @@ def isolate_process() -> None:
         raise_open_file_limit()
         # Debian installs mosquitto and nginx outside an ordinary user's PATH.
         os.environ["PATH"] = os.pathsep.join([*os.get_exec_path(), "/usr/sbin"])
+    # Pages would otherwise store their generated tokens in the developer's home directory.
+    user = "" if sys.platform == "win32" else os.geteuid()
+    os.environ["XDG_STATE_HOME"] = str(Path(tempfile.gettempdir(), f"heliograph-tests-{user}"))
 
 
 def remove_variables() -> None:

@@ -130,4 +130,4 @@ def test_live_page_keeps_its_path_and_its_access_control(tmp_path: Path) -> None
 
     assert client.get("/metrics").status_code == 307
     assert client.get("/metrics/").status_code == 403
-    assert client.get("/metrics/metrics").content_type == PROMETHEUS
+    assert client.get("/metrics/metrics").status_code == 403

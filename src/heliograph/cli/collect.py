@@ -465,7 +465,7 @@ def _live_page(
         except (OSError, ValueError, DirectoryError) as error:
             reason = getattr(error, "strerror", None) or str(error)
             raise click.BadParameter(reason, param_hint="--web") from error
-        output.note(f"The page is at {page.url}")
+        page.announce(output.note)
 
         def take(batch: Batch) -> None:
             put(batch)

@@ -9,7 +9,7 @@ from http import HTTPStatus
 from typing import Any, TypeAlias
 from urllib.parse import parse_qsl
 
-from heliograph.web.routes import METRICS_ROUTE, Access, Routes, WebRequest, dispatch
+from heliograph.web.routes import Access, Routes, WebRequest, dispatch
 
 _StartResponse: TypeAlias = Callable[..., Any]
 WsgiApplication: TypeAlias = Callable[[Mapping[str, Any], _StartResponse], Iterable[bytes]]
@@ -25,7 +25,7 @@ def application(
 
     def serve(environ: Mapping[str, Any], start_response: _StartResponse) -> Iterable[bytes]:
         request = _parse_request(environ)
-        if authorize is not None and request.route_name != METRICS_ROUTE:
+        if authorize is not None:
             request = replace(request, access=authorize(environ))
         response = dispatch(routes, request)
         status = HTTPStatus(response.status)
@@ -52,7 +52,5 @@ def _parse_request(environ: Mapping[str, Any]) -> WebRequest:
         environ.get("SCRIPT_NAME", "").rstrip("/"),
         dict(parse_qsl(environ.get("QUERY_STRING", ""))),
         headers,
-        environ.get("REMOTE_ADDR", ""),
-        environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/"),
         environ.get("wsgi.url_scheme", "http"),
     )

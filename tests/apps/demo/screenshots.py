@@ -16,6 +16,7 @@ from pathlib import Path
 
 from tests.apps.demo.browser import Browser, Page
 from tests.apps.gateway.page.sample_plants import sample_plant, serve_plant
+from tests.support.page_tokens import read_link
 
 
 def main(directory: Path) -> None:
@@ -38,12 +39,16 @@ def main(directory: Path) -> None:
 def _capture_demo(browser: Browser, path: Path) -> None:
     command = [sys.executable, "-m", "heliograph", "demo", "--headless", "--seconds", "120"]
     with subprocess.Popen(
-        [*command, "--web", "127.0.0.1:0"], stdout=subprocess.PIPE, text=True, encoding="utf-8"
+        [*command, "--web", "127.0.0.1:0"],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        encoding="utf-8",
     ) as demo:
         assert demo.stdout is not None
         try:
             announcement = next(line for line in demo.stdout if "The page is at" in line)
-            with browser.page(announcement.split()[-1], height=670) as page:
+            with browser.page(read_link(announcement), height=670) as page:
                 page.wait("document.querySelector('.gateways .gone')")
                 page.wait("document.querySelector('#told').textContent.includes('was killed')")
                 page.wait("document.querySelectorAll('.card .main b').length === 6")

@@ -4,11 +4,11 @@
 from __future__ import annotations
 
 import asyncio
-import re
 import socket
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, TypeVar
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -22,8 +22,9 @@ T = TypeVar("T")
 class Client:
     """An HTTP client that tracks its connections, so that `close` can close all of them."""
 
-    def __init__(self, port: int) -> None:
+    def __init__(self, port: int, token: str) -> None:
         self.port = port
+        self._token = token
         self._writers: list[asyncio.StreamWriter] = []
 
     async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
@@ -32,9 +33,9 @@ class Client:
         return reader, writer
 
     async def send(self, request: str) -> tuple[int, dict[str, str], bytes]:
-        """Send a request, and return the status, the headers and the body."""
+        """Send a request with the token in place of `TOKEN`. Return status, headers and body."""
         reader, writer = await self.connect()
-        writer.write(request.replace("\n", "\r\n").encode())
+        writer.write(request.replace("TOKEN", self._token).replace("\n", "\r\n").encode())
         return parse_response(await reader.read())
 
     async def close(self) -> None:
@@ -50,18 +51,13 @@ def parse_response(whole: bytes) -> tuple[int, dict[str, str], bytes]:
     return int(first.split()[1]), dict(line.lower().split(": ", 1) for line in lines), body
 
 
-def run_with_server(
-    test: Callable[[WebServer, Client], Awaitable[T]],
-    host: str = "127.0.0.1",
-) -> T:
+def run_with_server(test: Callable[[WebServer, Client], Awaitable[T]]) -> T:
     """Run a test with a server."""
 
     async def main() -> T:
         page = file_route(File.of("text/html", b"<p>The demo</p>"))
-        async with WebServer(Address(host, 0), {"": page, "state": page}) as server:
-            match = re.fullmatch(r"http://\S+:(\d+)/", server.url)
-            assert match is not None
-            client = Client(int(match[1]))
+        async with WebServer(Address("127.0.0.1", 0), {"": page, "state": page}) as server:
+            client = Client(urlsplit(server.url).port, server.token.value)
             try:
                 return await test(server, client)
             finally:
@@ -70,22 +66,20 @@ def run_with_server(
     return asyncio.run(main())
 
 
-def get(path: str, host: str = "127.0.0.1:1", **headers: str) -> str:
+def get(path: str, **headers: str) -> str:
     more = "".join(f"{name.replace('_', '-')}: {value}\n" for name, value in headers.items())
-    return f"GET {path} HTTP/1.1\nHost: {host}\nConnection: close\n{more}\n"
+    return f"GET /TOKEN{path} HTTP/1.1\nHost: localhost\nConnection: close\n{more}\n"
 
 
-def send_requests(
-    *requests: str, host: str = "127.0.0.1"
-) -> list[tuple[int, dict[str, str], bytes]]:
+def send_requests(*requests: str) -> list[tuple[int, dict[str, str], bytes]]:
     async def test(_server: WebServer, client: Client) -> list[Any]:
         return [await client.send(request) for request in requests]
 
-    return run_with_server(test, host)
+    return run_with_server(test)
 
 
 def test_responses_have_restrictive_security_headers() -> None:
-    responses = send_requests(get("/"), get("/state"), get("/nothing"), "POST / HTTP/1.0\n\n")
+    responses = send_requests(get("/"), get("/state"), get("/nothing"), "POST /TOKEN/ HTTP/1.0\n\n")
 
     for _, headers, _ in responses:
         policy = headers["content-security-policy"]
@@ -128,23 +122,12 @@ def test_invalid_requests_are_rejected(request_: str, status: int) -> None:
     assert body
 
 
-@pytest.mark.parametrize(
-    "host", ["evil.example", "evil.example:8470", "", "127.0.0.1.evil.example"]
-)
-def test_foreign_host_header_gets_421(host: str) -> None:
-    assert send_requests(get("/", host))[0][0] == 421
-    assert send_requests(get("/state", host))[0][0] == 421
+@pytest.mark.security
+@pytest.mark.parametrize(("prefix", "status"), [("/TOKEN", 200), ("", 401), ("/guess", 403)])
+def test_page_requires_the_token(prefix: str, status: int) -> None:
+    requests = [get(path).replace("/TOKEN", prefix) for path in ("/", "/state")]
 
-
-@pytest.mark.parametrize(
-    "host", ["localhost", "LOCALHOST:80", "127.0.0.1", "10.0.0.7:80", "[::1]:8"]
-)
-def test_localhost_and_ip_addresses_are_accepted(host: str) -> None:
-    assert send_requests(get("/", host))[0][0] == 200
-
-
-def test_listen_host_name_is_accepted() -> None:
-    assert send_requests(get("/", "localhost:1"), host="localhost")[0][0] == 200
+    assert [response[0] for response in send_requests(*requests)] == [status, status]
 
 
 def test_port_in_use_is_named_in_the_error() -> None:

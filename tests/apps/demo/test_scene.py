@@ -211,7 +211,7 @@ def test_rejected_request_is_listed_with_its_reason(
 @pytest.mark.parametrize("size", [(80, 24), (140, 40)])
 def test_live_view_shows_the_page_url_at_any_size(size: tuple[int, int]) -> None:
     demo = Demo()
-    demo.page = "http://127.0.0.1:8470/"
+    demo.page = f"http://127.0.0.1:8470/{'x' * 32}/"
     demo.stage = "The chiller refuses one request; the trace shows the retry"
     console = Console(width=size[0], height=size[1], record=True, file=io.StringIO())
 

@@ -32,6 +32,7 @@ from tests.support.collectors import FakeCollector
 from tests.support.gateway import run_cluster, run_gateway, serve_device
 from tests.support.http_client import http_request
 from tests.support.mqtt import Broker
+from tests.support.page_tokens import read_token
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time, virtual_time
@@ -226,16 +227,15 @@ async def test_page_shows_values_with_alarm_limits_first(tmp_path: Path) -> None
 
 @pytest.mark.security
 @virtual_time
-async def test_page_is_local_only_unless_authenticated_is_set(tmp_path: Path) -> None:
+async def test_page_requires_its_token_unless_authenticated_is_set(tmp_path: Path) -> None:
     async with (
         serve_device(tmp_path, SCHEMA, {}) as (_, document),
         run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
     ):
         await run.page()
         port = run.gateway.page_port
-        for headers in ({"Host": "evil.example"}, {"X-Forwarded-For": "10.0.0.9"}):
-            status, text = await asyncio.to_thread(get, port, **headers)
-            assert (status, b"authenticated: true" in text) == (403, True)
+        for path in ("/", "/state", "/curves", "/device?name=pump"):
+            assert (await asyncio.to_thread(get, port, path))[0] == 401
         settings = {"listen": "127.0.0.1:0", "authenticated": True}
         (tmp_path / "gateway.yaml").write_text(json.dumps({**document, "page": settings}))
         run.gateway.reload()
@@ -248,12 +248,11 @@ async def test_page_is_local_only_unless_authenticated_is_set(tmp_path: Path) ->
 @pytest.mark.security
 @pytest.mark.medium
 @virtual_time
-async def test_public_address_requires_a_token_that_survives_a_restart(
+async def test_token_survives_a_restart_and_is_not_logged(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     caplog.set_level("INFO", "heliograph.gateway")
-    # Tests only listen on loopback, so treat that address as a public one.
-    monkeypatch.setattr("heliograph.apps.gateway.page.gateway_page.is_loopback", lambda _: False)
+    monkeypatch.setattr(sys, "__stderr__", None)  # pytest may run in a terminal
 
     tokens: list[str] = []
     async with serve_device(tmp_path, SCHEMA, {}) as (_, document):
@@ -261,10 +260,10 @@ async def test_public_address_requires_a_token_that_survives_a_restart(
             async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
                 port = await async_wait_until(lambda: run.gateway.page_port)
                 [message] = [text for text in caplog.messages if f":{port}/" in text]
-                tokens.append(message.rpartition(f":{port}/")[2].strip("/"))
-                for path, status in (("/state", 403), (f"/{tokens[-1]}/state", 200)):
-                    assert (await asyncio.to_thread(get, port, path))[0] == status
+                tokens.append(read_token(message))
+                assert (await asyncio.to_thread(get, port, f"/{tokens[-1]}/state"))[0] == 200
     assert tokens[0] == tokens[1]
+    assert tokens[0] not in caplog.text
     assert (tmp_path / "gateway.page").stat().st_mode & 0o777 == 0o600
 
 
@@ -341,7 +340,7 @@ def test_page_includes_a_peers_traffic_until_the_peer_is_killed(tmp_path: Path) 
         del fleet.cluster_ports["g3@127.0.0.1"]
         name = next(device for device in fleet.devices if owner(device, names) == two)
         documents = {gateway: fleet.config(gateway) for gateway in names}
-        documents[one]["page"] = f"127.0.0.1:{page}"
+        documents[one]["page"] = {"listen": f"127.0.0.1:{page}", "authenticated": True}
         documents[two]["otlp"] = {"endpoint": f"http://127.0.0.1:{collector}"}
         documents[two]["devices"][name]["serve"] = [{"listen": f"127.0.0.1:{serve}"}]
         for gateway in names:

@@ -7,6 +7,7 @@ import json
 import shutil
 from dataclasses import replace
 from typing import Any
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -22,12 +23,6 @@ from tests.support.otlp_samples import (
     build_number_point,
     build_span,
 )
-
-
-class PublicAddress(Address):
-    """A loopback address that the page treats as reachable from other machines."""
-
-    loopback = False
 
 
 def latest(page: ReceivedPage) -> dict[str, list[Any]]:
@@ -110,32 +105,25 @@ def test_page_recovers_from_a_corrupt_file_and_a_deleted_directory() -> None:
 
 
 @pytest.mark.security
-def test_foreign_host_header_is_rejected() -> None:
-    """A site whose name resolves to this machine could read the page otherwise."""
-    with ReceivedPage(Address("127.0.0.1", 0)) as page:
-        assert http_request(page.url, headers={"Host": "shop.example"}).status == 403
-        assert http_get(page.url, headers={"Host": "localhost"})
-
-
-@pytest.mark.security
 @pytest.mark.medium
-def test_non_loopback_address_requires_the_token() -> None:
-    with ReceivedPage(PublicAddress("127.0.0.1", 0)) as page:
+def test_page_requires_the_token() -> None:
+    with ReceivedPage(Address("127.0.0.1", 0)) as page:
         root, token = page.url.rstrip("/").rsplit("/", 1)
         assert len(token) >= 32
         assert "<title>heliograph" in http_get(page.url, headers={"Host": "shop.example"})
         assert "<title>heliograph" in http_get(f"{root}/{token}")
         assert latest(page)["head"]
-        for path in ("", "latest", f"{token[:-1]}/", f"{token}x/latest"):
-            response = http_request(f"{root}/{path}")
-            assert response.status == 403
-            assert b"Missing or invalid token" in response.body
+        assert http_get(f"{root}/latest", headers={"Authorization": f"Bearer {token}"})
+        for path in ("", "latest"):
+            assert http_request(f"{root}/{path}").status == 401
+        for path in (f"{token[:-1]}/", f"{token}x/latest"):
+            assert http_request(f"{root}/{path}").status == 403
 
 
 @pytest.mark.medium
 def test_address_in_use_raises_oserror() -> None:
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
-        port = int(page.url.rstrip("/").rsplit(":", 1)[1])
+        port = urlsplit(page.url).port
         second_page = ReceivedPage(Address("127.0.0.1", port))
         with pytest.raises(OSError, match="the page cannot be served at"):
             second_page.__enter__()

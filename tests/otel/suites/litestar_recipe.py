@@ -39,7 +39,7 @@ def test_recipe_reports_routes_and_exceptions(tmp_path):
             service.get(path)
         wait_until(lambda: len(service.latest("trace")) == 4)
 
-        (route,) = json.loads(service.get("/telemetry/routes"))
+        (route,) = json.loads(service.get_from_page("routes"))
         assert (route["name"], route["count"], route["failed"]) == ("GET /orders/{number}", 3, 1)
 
         (failure,) = service.latest("overview")[0]["troubles"]
@@ -47,7 +47,7 @@ def test_recipe_reports_routes_and_exceptions(tmp_path):
         assert failure["place"].endswith(" in order")
         assert not failure["possible_cause"]
 
-        assert b"/orders/" not in service.get("/telemetry/metrics")
+        assert "/orders/" not in service.get_from_page("metrics")
 
 
 @pytest.mark.parametrize("compression", [None, CompressionConfig("gzip", minimum_size=1)])

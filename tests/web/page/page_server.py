@@ -8,7 +8,9 @@ import sys
 from pathlib import Path
 from typing import Any, Self
 
+from tests.apps.demo.browser import Browser, Page
 from tests.support.http_client import http_get, http_request
+from tests.support.page_tokens import read_token
 from tests.support.processes import REPOSITORY
 from tests.web.servers import ServerProcess
 
@@ -63,11 +65,33 @@ class PageServer(ServerProcess):
         self.page_url = f"{self.base_url}{self._page_path}"
         return self
 
+    @property
+    def token(self) -> str:
+        """The token that the page has generated."""
+        return read_token(self.wait_for_log(r"its token is in .+\n"))
+
+    @property
+    def bearer(self) -> dict[str, str]:
+        """The request header that presents the generated token."""
+        return {"Authorization": f"Bearer {self.token}"}
+
     def get(self, path: str) -> bytes:
         """Return the response body for a path, even if the status is an error."""
         return http_request(f"{self.base_url}{path}").body
 
+    def get_from_page(self, route: str) -> str:
+        """Return the body of one of the page's routes, such as "latest"."""
+        return http_get(f"{self.page_url}{route}", headers=self.bearer)
+
+    def open_page(self, browser: Browser, url: str = "", **size: Any) -> Page:
+        """Open the page, or `url`, in a browser that has already logged in."""
+        response = http_request(f"{self.page_url}login", headers={"Heliograph-Token": self.token})
+        name, _, value = response.headers["Set-Cookie"].partition(";")[0].partition("=")
+        cookie = {"name": name, "value": value, "url": self.page_url}
+        browser.call("Storage.setCookies", {"cookies": [cookie]})
+        return browser.page(url or self.page_url, **size)
+
     def latest(self, topic: str) -> list[dict[str, Any]]:
         """Return the page's latest items of a topic, such as "trace"."""
-        items = json.loads(http_get(f"{self.page_url}latest"))["items"]
+        items = json.loads(self.get_from_page("latest"))["items"]
         return [item for item_topic, _, item in items if item_topic == topic]

@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import sys
 import time
 
 import pytest
@@ -15,6 +16,7 @@ from werkzeug.test import Client
 
 from heliograph import web
 from heliograph.web.page import live_page
+from heliograph.web.routes import WebRequest
 from tests.web.asgi_client import call_asgi, http_scope
 
 TOKEN = "0123456789abcdef-token"
@@ -28,8 +30,8 @@ def mount(tmp_path):
     def create(**settings):
         client = Client(web.wsgi(page=web.Page(directory=tmp_path, **settings)), use_cookies=False)
 
-        def request(path="/latest", headers=None, base="http://localhost/ops", peer="127.0.0.1"):
-            return client.get(path, base, headers=headers, environ_base={"REMOTE_ADDR": peer})
+        def request(path="/latest", headers=None, base="http://localhost/ops"):
+            return client.get(path, base, headers=headers)
 
         return request
 
@@ -44,7 +46,7 @@ def log_in(request, **options):
 @pytest.mark.parametrize(
     ("settings", "headers", "expected"),
     [
-        ({}, {}, 403),
+        ({}, {}, 401),
         ({"token": TOKEN}, {}, 401),
         ({"token": TOKEN}, BEARER, 200),
         ({"authorize": lambda _: True}, {}, 200),
@@ -57,17 +59,23 @@ def log_in(request, **options):
         ({"token": TOKEN, "authorize": lambda _: True}, BEARER, 200),
     ],
 )
-def test_remote_client_gets_the_status_of_each_setting(mount, settings, headers, expected):
+def test_every_route_has_the_status_of_each_setting(mount, settings, headers, expected):
     request = mount(**settings)
-    for path in ("/", "/latest", "/search", "/catalogs.json", "/app.js"):
-        assert request(path, headers, peer="192.0.2.1").status_code == expected
-    assert request("/metrics", peer="192.0.2.1").status_code == 200
+    for path in ("/", "/latest", "/search", "/catalogs.json", "/app.js", "/metrics"):
+        assert request(path, headers).status_code == expected
 
 
-def test_403_response_explains_the_token(mount):
-    text = mount()(peer="172.17.0.1").text
+@pytest.mark.security
+def test_only_the_login_files_are_public(tmp_path):
+    routes = live_page.live_page(web.Page(directory=tmp_path))
+    public = {name for name, route in routes.items() if route(WebRequest("GET", "/")).status != 401}
+    assert public == {"login.css", "login.js", "login.svg"}
+
+
+def test_login_form_explains_the_token(mount):
+    text = mount()("/").text
+    assert "terminal" in text
     assert "HELIOGRAPH_PAGE_TOKEN" in text
-    assert "authenticated" not in text
 
 
 @pytest.mark.security
@@ -219,19 +227,20 @@ def test_failed_check_is_not_reported_as_a_missing_login(mount, tmp_path):
     assert b"Log in" in mount(authorize=lambda _: False)().data
 
 
-def test_scrapes_do_not_call_authorize(mount, tmp_path):
-    calls = []
-    mount(authorize=calls.append)("/metrics")
-    call_asgi(
-        web.asgi(page=web.Page(directory=tmp_path, authorize=calls.append)), http_scope("/metrics")
-    )
-    assert calls == []
+@pytest.mark.security
+@pytest.mark.parametrize(("is_allowed", "expected"), [(True, 200), (False, 403)])
+def test_authorize_covers_metrics_under_asgi(tmp_path, is_allowed, expected):
+    app = web.asgi(page=web.Page(directory=tmp_path, authorize=lambda _: is_allowed))
+    assert call_asgi(app, http_scope("/metrics"))[0] == expected
 
 
-@pytest.mark.parametrize("settings", [{}, {"token": TOKEN}, {"authorize": bool}])
-def test_startup_warns_only_without_access_control(mount, caplog, settings):
+@pytest.mark.parametrize(
+    "settings", [{}, {"token": TOKEN}, {"authorize": bool}, {"authenticated": True}]
+)
+def test_token_is_only_generated_without_other_settings(mount, caplog, monkeypatch, settings):
+    monkeypatch.setattr(sys, "__stderr__", None)  # pytest may run in a terminal
     mount(**settings)()
-    assert caplog.text.count("set HELIOGRAPH_PAGE_TOKEN") == (0 if settings else 1)
+    assert caplog.text.count("its token is in") == (0 if settings else 1)
 
 
 @pytest.mark.medium

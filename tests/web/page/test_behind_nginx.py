@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
@@ -10,8 +11,10 @@ import trustme
 
 from heliograph.apps.collect.receiver import Address
 from heliograph.apps.page import ReceivedPage
+from tests.support.gateway import run_gateway, serve_device
 from tests.support.http_client import http_request
 from tests.support.ports import free_port
+from tests.support.virtual_time import real_time
 from tests.web.page.layout_checks import wait_across_reload
 from tests.web.page.page_server import PageServer
 from tests.web.servers import ServerProcess
@@ -74,26 +77,49 @@ def status(url, **headers):
     return http_request(url, headers=headers).status
 
 
-@pytest.mark.parametrize(
-    ("proxy", "default"),
-    # The page can't detect the plain HTTP/1.1 proxy, which is why it warns at startup.
-    [(None, 200), ("HTTP/1.0", 403), ("HTTP/1.1", 200), ("HTTP/1.1 with a header", 403)],
-)
-def test_status_of_each_setting(service, nginx, proxy, default):
+@pytest.mark.parametrize("proxy", [None, *PROXIES])
+def test_status_of_each_setting(service, nginx, proxy):
     url = service.base_url
     if proxy:
         url = nginx(f"/ {{ proxy_pass {url}; {PROXIES[proxy]} }}")
-    expected = {"default": default, "token": 401, "denied": 403, "authenticated": 200}
+    expected = {"default": 401, "token": 401, "denied": 403, "authenticated": 200}
 
-    assert {name: status(f"{url}/{name}/latest") for name in expected} == expected
-    assert status(f"{url}/token/latest", Authorization=f"Bearer {TOKEN}") == 200
-    assert {status(f"{url}/{name}/metrics") for name in expected} == {200}
+    for route in ("latest", "metrics"):
+        assert {name: status(f"{url}/{name}/{route}") for name in expected} == expected
+        assert status(f"{url}/token/{route}", Authorization=f"Bearer {TOKEN}") == 200
+        assert status(f"{url}/default/{route}", **service.bearer) == 200
 
 
-def test_collect_page_rejects_default_nginx(nginx):
+def log_in_through_proxy(nginx, chromium, link, data_route, access_log):
+    """Check that a command's page is locked behind nginx, and that its login leaks no token."""
+    upstream, token, _ = link.rsplit("/", 2)
+    url = nginx(f"/ops/ {{ proxy_pass {upstream}/; proxy_http_version 1.1; }}") + "/ops/"
+    assert status(f"{url}{data_route}") == 401
+    with chromium.page(url) as page:
+        page.wait("document.readyState === 'complete' && document.querySelector('#login')")
+        page.write("#token", token)
+        page.click("button")
+        wait_across_reload(page, LIVE)
+        page.call("Network.clearBrowserCookies")
+        wait_across_reload(page, "/Reload the page|Access token/.test(document.body.innerText)")
+    assert "/ops/login" in access_log.read_text()
+    assert token not in access_log.read_text()
+
+
+def test_collect_page_requires_a_login(nginx, chromium, tmp_path):
     with ReceivedPage(Address("127.0.0.1", 0)) as page:
-        assert status(f"{page.url}latest") == 200
-        assert status(nginx(f"/ {{ proxy_pass {page.url}; }}") + "/latest") == 403
+        log_in_through_proxy(nginx, chromium, page.url, "latest", tmp_path / "access.log")
+
+
+@real_time
+async def test_gateway_page_requires_a_login(nginx, chromium, tmp_path):
+    async with (
+        serve_device(tmp_path, "coils: {running: {address: 0, codec: boolean}}") as (_, document),
+        run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
+    ):
+        link = await run.page_url()
+        access_log = tmp_path / "access.log"
+        await asyncio.to_thread(log_in_through_proxy, nginx, chromium, link, "state", access_log)
 
 
 LIVE = "document.body.className === 'live'"

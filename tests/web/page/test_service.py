@@ -70,7 +70,7 @@ def request_until_both_workers_respond(service: PageServer) -> int:
 def request_and_wait_until_stored(service: PageServer, path: str) -> None:
     """Send a request, and wait for its trace, because a page only searches and selects once."""
     service.get(path)
-    wait_until(lambda: json.loads(http_get(f"{service.page_url}search?text={path}"))["traces"])
+    wait_until(lambda: json.loads(service.get_from_page(f"search?text={path}"))["traces"])
 
 
 @for_each_width
@@ -80,7 +80,7 @@ def test_page_shows_both_workers(service: PageServer, chromium: Browser, width: 
     path = f"/orders/{SEARCHED_ORDER}"
     request_and_wait_until_stored(service, f"/orders/{FAILING_ORDER}")
     request_and_wait_until_stored(service, path)
-    with chromium.page(service.page_url, width=width, height=900) as page:
+    with service.open_page(chromium, width=width, height=900) as page:
         # The latest failure is selected first, with its cause, spans and log events.
         page.wait("document.querySelector('#waterfall .span.failed')")
         page.wait(contains_text("#waterfall .whole", "LookupError: order"))
@@ -122,7 +122,7 @@ def test_request_can_be_copied_as_text_and_as_a_link(
     path = f"/orders/{COPIED_ORDER}"
     request_and_wait_until_stored(service, f"/orders/{FAILING_ORDER}")
     request_and_wait_until_stored(service, path)
-    with chromium.page(service.page_url) as page:
+    with service.open_page(chromium) as page:
         page.wait("document.querySelector('#waterfall .span.failed')")
         page.write("#search-text", path)
         page.wait("document.querySelector('#search-status').textContent.includes('found')")
@@ -153,6 +153,7 @@ def test_request_can_be_copied_as_text_and_as_a_link(
 @pytest.mark.medium
 def test_requests_to_the_page_are_not_recorded(service: PageServer) -> None:
     service.get("/ops/telemetry/latest")
+    service.get_from_page("latest")
     service.get("/orders/1")
 
     def trace_names() -> list[str]:
@@ -166,7 +167,7 @@ def test_requests_to_the_page_are_not_recorded(service: PageServer) -> None:
 def test_open_pages_do_not_tie_up_workers(kiosk: PageServer, chromium: Browser) -> None:
     """Requests are still served although there are more open pages than workers."""
     with ExitStack() as opened:
-        pages = [opened.enter_context(chromium.page(kiosk.page_url)) for _ in range(4)]
+        pages = [opened.enter_context(kiosk.open_page(chromium)) for _ in range(4)]
         for page in pages:
             page.wait("document.querySelector('#stream.live')")
         served = {kiosk.get(f"/order-{number}") for number in range(40)}
@@ -192,15 +193,15 @@ def test_traces_of_a_killed_worker_remain(kiosk: PageServer) -> None:
 def test_url_without_a_trailing_slash_redirects_to_the_page(
     kiosk: PageServer, service: PageServer
 ) -> None:
-    assert b"<title>heliograph" in kiosk.get("/page")
-    assert b"<title>heliograph" in service.get("/ops/telemetry")
+    for server in (kiosk, service):
+        assert "<title>heliograph" in http_get(server.page_url.rstrip("/"), headers=server.bearer)
 
 
 @pytest.mark.medium
 def test_page_works_with_credentials_in_its_url(service: PageServer, chromium: Browser) -> None:
     """`fetch` rejects a URL that contains credentials."""
     address = service.page_url.replace("http://", "http://ann:pass@")
-    with chromium.page(address) as page:
+    with service.open_page(chromium, address) as page:
         page.wait("document.querySelector('#stream.live')")
         page.wait("document.querySelectorAll('#entry-list button').length > 50")
         assert page.errors == []
@@ -222,11 +223,10 @@ def test_example_of_the_guide_shows_its_failure(tmp_path: Path, chromium: Browse
         "Application startup complete",
         "/telemetry/",
         cwd=tmp_path,
-        HELIOGRAPH_PAGE_TOKEN="the-token-of-the-guide",
         TMPDIR=str(tmp_path),
     ) as service:
         service.get("/orders/7")
-        with chromium.page(f"{service.page_url}#token=the-token-of-the-guide") as page:
+        with chromium.page(f"{service.page_url}#token={service.token}") as page:
             wait_across_reload(page, "document.querySelector('#waterfall .span.failed')")
             page.wait(contains_text("#trouble-list", "LookupError: order 7 has no customer"))
             page.wait(text_is_visible("#waterfall .stack .code", "raise LookupError"))
@@ -238,7 +238,7 @@ def test_django_under_asgi_has_its_routes(tmp_path: Path, chromium: Browser) -> 
     command = ["uvicorn", "tests.web.page.mounted_django:app", "--workers", "2", "--port", "0"]
     with (
         PageServer(tmp_path, command, "Application startup complete", "/telemetry/") as service,
-        chromium.page(service.page_url) as page,
+        service.open_page(chromium) as page,
     ):
         page.wait(text_is_visible("#checklist li", "heliograph records the spans of libraries"))
         service.get("/orders/7")

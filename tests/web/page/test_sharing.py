@@ -22,9 +22,8 @@ def copy(page, label):
 
 
 @pytest.fixture
-def url_with_token(monkeypatch):
-    """The URL of a page that requires a path token, although it only listens on loopback."""
-    monkeypatch.setattr(Address, "loopback", False)
+def url_with_token():
+    """The link to a page, which has the token in its path."""
     with ReceivedPage(Address("127.0.0.1", 0)) as received:
         received.history.write([("t", build_span("a"))], [], build_worker())
         yield received.url
@@ -35,20 +34,17 @@ def test_copied_text_omits_the_path_token(chromium, url_with_token):
     script = """import("./sharing.js").then(async ({ toMarkdown }) => {
         const trace = await (await fetch("trace?id=t")).json();
         const url = new URL(`http://collector.example${location.pathname}`);
-        return [trace, { ...trace, url_has_token: false }].map((data) => toMarkdown(data, [], url));
+        return toMarkdown(trace, [], url);
     })"""
     with chromium.page(url_with_token) as page:
         page.wait("document.querySelector('#waterfall .links button')")
-        with_token, without_token = page.do(script)
-
-    assert "collector.example" not in with_token
-    assert "collector.example" in without_token
+        assert "http://collector.example/" in page.do(script).splitlines()
 
 
-def test_copying_a_link_with_the_path_token_warns(chromium, url_with_token):
+def test_copied_link_omits_the_path_token(chromium, url_with_token):
+    root = url_with_token.rsplit("/", 2)[0]
     with chromium.page(url_with_token) as page:
-        assert copy(page, "Copy link") == f"{url_with_token}#trace=t"
-        assert "contains the page's token" in page.text("#waterfall .links")
+        assert copy(page, "Copy link") == f"{root}/#trace=t"
 
 
 def test_copied_text_includes_every_log_record_of_the_trace(chromium):

@@ -66,7 +66,7 @@ def render_live_view(demo: Demo) -> RenderableType:
 
 def _layout(demo: Demo, *, wide: bool, height: int) -> Layout:
     scene = demo.scene
-    page = (f"  {demo.page}", "bold") if demo.page else ""
+    page = (f"\n{demo.page}", "bold") if demo.page else ""
     head = Text.assemble(
         ("heliograph demo", "bold"),
         (f"  {demo.elapsed:5.1f} s of {demo.seconds:g}", "dim"),
@@ -74,6 +74,7 @@ def _layout(demo: Demo, *, wide: bool, height: int) -> Layout:
         ("\n", ""),
         (demo.stage, "yellow"),
     )
+    head_rows = 3 if demo.page else 2
     counts = scene.counts
     foot = Text(
         f"Received {counts['spans']} spans, {counts['metrics']} metric points, "
@@ -87,7 +88,7 @@ def _layout(demo: Demo, *, wide: bool, height: int) -> Layout:
         if height >= _MIN_TALL_ROWS:
             lower.append(Layout(log_events))
         layout.split_column(
-            Layout(head, size=2),
+            Layout(head, size=head_rows),
             Layout(Panel(_members(scene), title="Cluster"), size=6),
             Layout(Panel(_devices(scene), title="Devices"), size=len(scene.devices) + 3),
             *lower,
@@ -95,7 +96,7 @@ def _layout(demo: Demo, *, wide: bool, height: int) -> Layout:
         )
         return layout
     layout.split_column(
-        Layout(head, size=2),
+        Layout(head, size=head_rows),
         Layout(name="upper", size=18),
         Layout(name="lower"),
         Layout(foot, size=1),

@@ -89,7 +89,7 @@ def page_routes(
         if result["errors"]:
             result["common"] = history.in_common(result["id"])
             result["equal"] = history.among_equal(result["id"], _parse_filters(request))
-        # `collect --web` only has a path prefix if it requires a token.
+        # `collect --web` only has a path prefix if that is its token.
         result["url_has_token"] = received and bool(request.root)
         return _json_response(result)
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Token authentication for the live page: bearer tokens, the login form and its session cookie.
+"""Token authentication for pages: bearer tokens, the login form and its session cookie.
 
 The token only ever travels in a request header, because URLs end up in access logs, spans and
 `Referer` headers. A login link carries it in the URL fragment, which browsers don't send. The
@@ -33,20 +33,22 @@ _UNAUTHORIZED: Final = Response(
 )
 
 
-def require_token(routes: Routes, token: str, service_name: Callable[[], str]) -> Routes:
+def require_token(
+    routes: Routes, token: str, service_name: Callable[[], str] = lambda: "", hint: str = ""
+) -> Routes:
     """Require a bearer token or a session cookie for `routes`, and add the login routes.
 
     Args:
         routes: The routes to protect. Without credentials, the root route shows the login form.
         token: The expected token.
         service_name: Returns the name of the service to which sessions are bound.
+        hint: HTML that the login form adds to its instructions.
     """
     auth = _TokenAuth(token, service_name)
     static = files("heliograph.web.page") / "login"
     shared = files("heliograph.web.panels") / "static"
-    form = Response(
-        (static / "login.html").read_bytes(), "text/html; charset=utf-8", 401, _CHALLENGE
-    )
+    html = (static / "login.html").read_bytes().replace(b"{hint}", hint.encode())
+    form = Response(html, "text/html; charset=utf-8", 401, _CHALLENGE)
     style = (shared / "colours.css").read_bytes() + (static / "login.css").read_bytes()
     script = (static / "login.js").read_bytes()
 

@@ -125,7 +125,7 @@ def sample_plant(count: int, *, trouble: bool = False) -> dict[str, Any]:
         "version": "0.2.0",
         "since": now - 9 * 60 * MINUTE_MS,
         "name": "dairy north",
-        "open_to": "localhost only",
+        "open_to": "anyone who has its token",
         "devices": devices,
         "lines": lines,
         "curves": {"every": CURVE_STEP_MS, "since": now - 9 * 60 * MINUTE_MS},

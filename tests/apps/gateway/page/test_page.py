@@ -44,8 +44,8 @@ async def test_real_gateway_shows_a_string_value(chromium: Browser, tmp_path: Pa
       temp: {address: 0, codec: int16, unit: Cel}
       serial: {address: 1, codec: text, count: 2}"""
 
-    def check_page(port: int | None) -> None:
-        with chromium.page(f"http://127.0.0.1:{port}/#device=pump") as page:
+    def check_page(url: str) -> None:
+        with chromium.page(f"{url}#device=pump") as page:
             page.wait(
                 "document.querySelectorAll('.series').length || document.body.matches('.lost')"
             )
@@ -60,7 +60,7 @@ async def test_real_gateway_shows_a_string_value(chromium: Browser, tmp_path: Pa
         run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
     ):
         await run.wait_for_page(lambda state: state["devices"][0]["state"] == "ok")
-        await asyncio.to_thread(check_page, run.gateway.page_port)
+        await asyncio.to_thread(check_page, await run.page_url())
 
 
 @real_time
@@ -77,8 +77,8 @@ async def test_details_show_a_working_groups_long_value_in_full(
         "failing": {"every": 1, "names": ["broken"]},
     }
 
-    def check_page(port: int | None) -> None:
-        with chromium.page(f"http://127.0.0.1:{port}/") as page:
+    def check_page(url: str) -> None:
+        with chromium.page(url) as page:
             page.wait("document.querySelector('#sending')")
             assert "not being exported" not in page.text("#sending")
             page.click(".card")
@@ -98,7 +98,7 @@ async def test_details_show_a_working_groups_long_value_in_full(
             await run.wait_for_page(
                 lambda state: any("current" in value for value in state["devices"][0]["values"])
             )
-            await asyncio.to_thread(check_page, run.gateway.page_port)
+            await asyncio.to_thread(check_page, await run.page_url())
 
 
 def test_problems_come_with_troubleshooting_hints(chromium: Browser) -> None:
@@ -152,8 +152,8 @@ async def test_real_gateway_shows_alarms_and_missing_values(
       stage: {address: 3, enum: {1: heating}}
       spare: {address: 4, codec: uint16, missing: 0}"""
 
-    def check_page(port: int | None) -> None:
-        with chromium.page(f"http://127.0.0.1:{port}/") as page:
+    def check_page(url: str) -> None:
+        with chromium.page(url) as page:
             page.wait("document.querySelector('#needs')")
             headlines = (
                 "[...document.querySelectorAll('.what')].map((node) => node.firstChild.data)"
@@ -172,7 +172,7 @@ async def test_real_gateway_shows_alarms_and_missing_values(
         run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run,
     ):
         await run.wait_for_page(lambda state: len(state["alarms"]) == 2)
-        await asyncio.to_thread(check_page, run.gateway.page_port)
+        await asyncio.to_thread(check_page, await run.page_url())
 
 
 def test_implausible_value_needs_attention(chromium: Browser) -> None:

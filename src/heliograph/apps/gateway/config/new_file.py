@@ -29,7 +29,7 @@ otlp:                                     # where the values are exported
 MQTT
 
 health: 127.0.0.1:8080                    # serves /healthz and /readyz
-page: 127.0.0.1:8470                      # the web page, for browsers on this machine
+page: 127.0.0.1:8470                      # the web page; the gateway prints its link
 """
 
 

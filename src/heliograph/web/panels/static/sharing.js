@@ -19,9 +19,10 @@ export function putTraceInUrl(id) {
   history.replaceState(null, "", TRACE_PREFIX + encodeURIComponent(id));
 }
 
-/** Returns a URL without the credentials of HTTP Basic authentication. */
-function withoutCredentials(url) {
-  return url.origin + url.pathname + url.search + url.hash;
+/** Returns a URL without the credentials of HTTP Basic authentication, and without a token at the end of its path. */
+function withoutCredentials(url, trace) {
+  const path = trace.url_has_token ? url.pathname.replace(/[^/]+\/$/, "") : url.pathname;
+  return url.origin + path + url.search + url.hash;
 }
 
 /** Copies text to the clipboard, and returns whether the browser allowed it. */
@@ -92,7 +93,7 @@ function traceLines(trace, groups) {
 }
 
 /**
- * Formats a trace as Markdown, with a link to `pageUrl` unless that is local or contains a token.
+ * Formats a trace as Markdown, with a link to `pageUrl` unless that is local.
  * Names and messages go in a code block, so that they can't be interpreted as markup.
  */
 export function toMarkdown(trace, groups, pageUrl) {
@@ -100,13 +101,12 @@ export function toMarkdown(trace, groups, pageUrl) {
   const body = [request, ...traceLines(trace, groups)].join("\n");
   const longestBacktickRun = Math.max(0, ...(body.match(/`+/g) ?? []).map((run) => run.length));
   const fence = "`".repeat(Math.max(3, longestBacktickRun + 1));
-  const links = trace.url_has_token || LOCAL_HOST.test(pageUrl.hostname) ? [] : [withoutCredentials(pageUrl)];
+  const links = LOCAL_HOST.test(pageUrl.hostname) ? [] : [withoutCredentials(pageUrl, trace)];
   const heading = `${new Date(trace.at).toISOString()}, ${duration(trace.took)}, from ${trace.from}, trace ${trace.id}`;
   return [heading, ...links, "", fence, body, fence, ""].join("\n");
 }
 
-function linkCopiedMessage(trace) {
-  if (trace.url_has_token) return "Link copied. It contains the page's token, so anyone who has it can read the whole page.";
+function linkCopiedMessage() {
   if (LOCAL_HOST.test(location.hostname)) return "Only this machine can open the link. Copy as text works everywhere.";
   return "Link copied. It works for an hour, and for a day if the request failed or was slow.";
 }
@@ -126,7 +126,7 @@ export function sharing(trace, groups) {
   return h(
     "p",
     { class: "links" },
-    copyButton("Copy link", () => withoutCredentials(location), linkCopiedMessage(trace)),
+    copyButton("Copy link", () => withoutCredentials(location, trace), linkCopiedMessage()),
     copyButton("Copy as text", () => toMarkdown(trace, groups, location), "Copied."),
     status,
   );

@@ -355,6 +355,7 @@ document.addEventListener("visibilitychange", () => {
 });
 
 const pollNow = poll(refreshState, ({ connection = "lost", error }) => {
+    if (error?.status === 401) location.reload(); // the session has expired, so show the login form
     showConnectionState(connection, error);
     for (const timer of [...responseTimers.splice(0), demoTimer]) clearTimeout(timer);
     if (demoBanner && !demoBanner.ended && !error) demoTimer = setTimeout(pollNow, DEMO_POLL_INTERVAL_MS);

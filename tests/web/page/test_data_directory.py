@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which requests a page without a login accepts, and where it stores its data."""
+"""Where the live page stores its data."""
 
 from __future__ import annotations
 
@@ -11,40 +11,10 @@ import pytest
 
 from heliograph.web import Page
 from heliograph.web.page.live_page import live_page
-from heliograph.web.page.local_access import is_local
 from heliograph.web.routes import WebRequest
 
-
-def build_request(client: str, host: str, **headers: str) -> WebRequest:
-    return WebRequest("GET", "/", headers={"host": host, **headers}, client=client)
-
-
-@pytest.mark.parametrize(
-    ("client", "host"),
-    [("127.0.0.1", "localhost:8000"), ("127.0.0.1", "127.0.0.1"), ("::1", "[::1]:8000")],
-)
-def test_browser_on_this_machine_is_local(client: str, host: str) -> None:
-    assert is_local(build_request(client, host))
-
-
-@pytest.mark.security
-@pytest.mark.parametrize(
-    "request_",
-    [
-        build_request("192.0.2.1", "localhost"),
-        build_request("", "localhost"),
-        build_request("127.0.0.1", "shop.example"),
-        build_request("127.0.0.1", "192.0.2.1:8000"),
-        build_request("127.0.0.1", ""),
-        build_request("127.0.0.1", "localhost", **{"x-forwarded-for": "192.0.2.1"}),
-        build_request("127.0.0.1", "localhost", forwarded="for=192.0.2.1"),
-        build_request("127.0.0.1", "localhost", **{"x-forwarded-proto": "https"}),
-        build_request("127.0.0.1", "localhost", **{"cf-connecting-ip": "192.0.2.1"}),
-        WebRequest("GET", "/", headers={"host": "localhost"}, client="::1", http_version="1.0"),
-    ],
-)
-def test_remote_or_proxied_request_is_not_local(request_: WebRequest) -> None:
-    assert not is_local(request_)
+TOKEN = "0123456789abcdef-token"
+REQUEST = WebRequest("GET", "/", headers={"authorization": f"Bearer {TOKEN}"})
 
 
 def test_default_directory_is_private_and_depends_on_the_service(
@@ -65,19 +35,19 @@ def test_page_leaves_other_files_in_its_directory(tmp_path: Path, name: str) -> 
     foreign = tmp_path / name
     foreign.touch()
     os.utime(foreign, (0, 0))
-    routes = live_page(Page(directory=tmp_path))
+    routes = live_page(Page(directory=tmp_path, token=TOKEN))
 
-    assert routes[""](build_request("127.0.0.1", "localhost")).status == 200
+    assert routes[""](REQUEST).status == 200
     assert foreign.exists()
 
 
 def test_first_request_creates_the_directory(tmp_path: Path) -> None:
     """The server that imports the application may run as a different user than its workers."""
     directory = tmp_path / "page"
-    routes = live_page(Page(directory=directory))
+    routes = live_page(Page(directory=directory, token=TOKEN))
     assert not directory.exists()
 
-    assert routes[""](build_request("127.0.0.1", "localhost")).status == 200
+    assert routes[""](REQUEST).status == 200
     assert directory.exists()
 
 
@@ -86,12 +56,12 @@ def test_relative_directory_survives_a_change_of_working_directory(tmp_path, mon
     elsewhere = tmp_path / "elsewhere"
     elsewhere.mkdir()
     monkeypatch.chdir(tmp_path)
-    routes = live_page(Page(directory="page"))
-    assert routes["latest"](build_request("127.0.0.1", "localhost")).status == 200
+    routes = live_page(Page(directory="page", token=TOKEN))
+    assert routes["latest"](REQUEST).status == 200
 
     monkeypatch.chdir(elsewhere)
 
-    assert routes["latest"](build_request("127.0.0.1", "localhost")).status == 200
+    assert routes["latest"](REQUEST).status == 200
     assert list(elsewhere.iterdir()) == []
 
 
@@ -99,11 +69,11 @@ def test_relative_directory_survives_a_change_of_working_directory(tmp_path, mon
 def test_deleted_directory_is_recreated(tmp_path: Path) -> None:
     """A temporary file cleaner may delete the directory while the service is running."""
     directory = tmp_path / "page"
-    routes = live_page(Page(directory=directory))
-    assert routes[""](build_request("127.0.0.1", "localhost")).status == 200
+    routes = live_page(Page(directory=directory, token=TOKEN))
+    assert routes[""](REQUEST).status == 200
     shutil.rmtree(directory)
 
-    assert routes["latest"](build_request("127.0.0.1", "localhost")).status == 200
+    assert routes["latest"](REQUEST).status == 200
     assert directory.exists()
 
 
@@ -111,8 +81,8 @@ def test_world_writable_directory_disables_the_page(
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     tmp_path.chmod(0o777)
-    routes = live_page(Page(directory=tmp_path))
-    response = routes[""](build_request("127.0.0.1", "localhost"))
+    routes = live_page(Page(directory=tmp_path, token=TOKEN))
+    response = routes[""](REQUEST)
     assert response.status == 503
     assert b"The live page is off: every user can write to" in response.body
     assert "The live page is off: every user can write to" in caplog.text
