@@ -13,6 +13,7 @@ import os
 import sys
 from typing import Any
 
+from heliograph._util.environment_variables import warn_misnamed_variables
 from heliograph._util.launcher import record_launcher_providers
 
 
@@ -42,6 +43,7 @@ def create_instrumentor() -> object:
     """Return the instrumentor that exports events through the launcher's providers."""
     record_launcher_providers()
     if not _is_requested():
+        warn_misnamed_variables()  # one of them may have been meant to opt in
         return _NoOpInstrumentor()
     try:
         from heliograph.otel.instrumentor import HeliographInstrumentor

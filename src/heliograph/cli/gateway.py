@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from heliograph._util.environment_variables import warn_misnamed_variables
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.gateway_entries import add_devices
 from heliograph.cli.logs import log_to
@@ -78,6 +79,7 @@ def gateway(
     `heliograph gateway write` writes to a device through the running gateway.
     """
     from heliograph.apps.gateway import DEFAULT, load
+    from heliograph.apps.gateway.export_settings import is_exported
 
     if print_default:
         if output.json:
@@ -90,6 +92,8 @@ def gateway(
     if not Path(file).is_file():
         raise FileNotFoundError(2, "no such file", file)
     config = load(file)
+    if not is_exported(config):  # otherwise, the export's settings report them
+        warn_misnamed_variables()
     if check:
         _validate_config(config, output)
         return

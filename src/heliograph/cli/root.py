@@ -8,6 +8,7 @@ from typing import Any, Final
 
 import click
 
+from heliograph._util.environment_variables import warn_misnamed_variables
 from heliograph.cli.exit_codes import ExitCode, known_failure
 from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
 from heliograph.cli.output import output_of, prepare
@@ -39,6 +40,9 @@ _COMMANDS: Final = {
         "heliograph.cli.search:search", "Search the requests stored by a live page"
     ),
 }
+
+# These commands report a misnamed environment variable themselves, as an error if they validate.
+_CHECKS_VARIABLES: Final = frozenset({"beam", "doctor", "gateway"})
 
 _COMMAND_NAME_KEY: Final = "heliograph.cli.called"
 
@@ -110,5 +114,8 @@ def _print_version(ctx: click.Context, _parameter: click.Parameter, wanted: bool
     callback=_print_version,
     help="Print the version and exit.",
 )
-def root() -> None:
+@click.pass_context
+def root(ctx: click.Context) -> None:
     """A telemetry toolkit for Python, modeled on Erlang's :telemetry."""
+    if ctx.invoked_subcommand not in _CHECKS_VARIABLES:
+        warn_misnamed_variables()

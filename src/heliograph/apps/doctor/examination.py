@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
+from heliograph._util.environment_variables import find_misnamed_variables
 from heliograph._util.import_errors import install_hint
 from heliograph.apps.doctor.findings import Finding, one_line
 from heliograph.apps.doctor.installation import extras, versions
@@ -30,6 +31,8 @@ def examine(
     yield from versions()
     yield from extras()
     yield from _check_libraries()
+    for variable in find_misnamed_variables(os.environ):
+        yield Finding("setting", variable.name, "failed", variable.problem, variable.fix)
     if file is not None:
         yield from _check_gateway(os.fspath(file), timeout)
 
@@ -79,7 +82,9 @@ def _check_gateway(file: str, timeout: float) -> Iterator[Finding]:
         config = load(file)
         check_export(config)
     except ConfigError as error:
+        reported = {variable.name for variable in find_misnamed_variables(os.environ)}
         for fault in error.faults:
-            yield Finding("file", file, "failed", str(fault), "correct the file")
+            if fault.message.partition(" ")[0] not in reported:
+                yield Finding("file", file, "failed", str(fault), "correct the file")
         return
     yield from check_gateway(config, file, timeout)

@@ -9,6 +9,7 @@ import sys
 from pathlib import Path
 from typing import Final
 
+from heliograph._util.environment_variables import warn_misnamed_variables
 from heliograph.beam.errors import CookieError
 
 __all__ = ["VARIABLE", "Cookie", "find_cookie"]
@@ -61,6 +62,8 @@ def find_cookie(file: str | os.PathLike[str] | None = None) -> Cookie:
     text = os.environ.get(VARIABLE)
     if file is None and text is not None:
         return Cookie(text, VARIABLE)
+    if file is None:
+        warn_misnamed_variables()
     path = _default_cookie_file() if file is None else Path(file)
     try:
         with path.open("rb") as opened:
