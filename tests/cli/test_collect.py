@@ -217,7 +217,7 @@ def test_json_has_one_object_per_line() -> None:
     objects = [json.loads(line) for line in stdout.splitlines()]
     assert [item["kind"] for item in objects] == ["span", *["point"] * 8, "log", "summary"]
     assert {(item["version"], item["command"]) for item in [listening, *objects]} == {
-        (1, "collect")
+        (2, "collect")
     }
     assert objects[0]["trace_id"] == TRACE_ID
     assert {key: objects[-1][key] for key in ("spans", "points", "logs", "refused")} == {
