@@ -36,6 +36,7 @@ events:
 URL = "https://ann:hunter2@depot.example/"
 REDACTED_URL = "https://***@depot.example/"
 FIELDS = {"driver": "Ada", "memo": "late again", "origin": URL, "gate": "north"}
+UNDECLARED = {**FIELDS, "origin": REDACTED_URL}
 MASKED = {"driver": "***", "memo": "***", "origin": REDACTED_URL, "gate": "north"}
 
 
@@ -56,7 +57,7 @@ def masked(fields: dict[str, object]) -> dict[str, object]:
 def test_log_lines_mask_bound_fields(source, caplog):
     handler = LogLine(level="warn")
     with heliograph.bind(FIELDS):
-        assert add_context(None, "info", {}) == FIELDS
+        assert add_context(None, "info", {}) == UNDECLARED
         make_known(source, DEPOT)
 
         assert add_context(None, "info", {}) == MASKED
@@ -75,7 +76,7 @@ def test_export_and_logging_records_redact_bound_fields(source, collector, caplo
             app.telemetry.execute("mail.sent", {})
         logging.getLogger("depot").warning("sent")
 
-    assert collector.log("mail.queued").attributes == FIELDS
+    assert collector.log("mail.queued").attributes == UNDECLARED
     for item in collector.span("mail.send"), collector.log("mail.sent"):
         assert sorted(item.attributes.values()) == [REDACTED_URL, "north"]
     [record] = [record for record in caplog.records if record.name == "depot"]

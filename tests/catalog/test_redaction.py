@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Redaction of secret names, URLs and free text."""
 
+import json
 import random
 import re
 import string
@@ -10,16 +11,23 @@ from types import SimpleNamespace
 import pytest
 
 from heliograph import Telemetry
-from heliograph.catalog import Catalog, bound_redaction, load, load_text, redaction
+from heliograph.catalog import (
+    Catalog,
+    bound_redaction,
+    load,
+    load_text,
+    secret_clues,
+    text_patterns,
+)
 from heliograph.catalog.redaction import (
     Secrets,
+    ValueRedactor,
     is_secret,
     is_secret_field,
     redact_printed_fields,
     redact_text,
     redacted_urls,
 )
-from heliograph.catalog.sensitive_names import sensitive_log_fields
 from heliograph.catalog.url_redaction import redact_url
 
 SECRET_NAMES = """
@@ -190,7 +198,8 @@ TEXTS_WITH_SECRETS = [
     ("user=a&password1=x&password2=y&n=1", "user=a&password1=***&password2=***&n=1"),
     ("[('password', 'a b'), ('n', '1')]", "[('password', ***), ('n', '1')]"),
     ("[(b'authorization', b'Token x')]", "[(b'authorization', ***)]"),
-    (r'{"password": "a\"b", "n": 1}', '{"password": ***, "n": 1}'),
+    (r'{"password": "a\"b", "n": 1}', '{"password": "***", "n": 1}'),
+    ('got {"password": 1234, "n": 1}', 'got {"password": "***", "n": 1}'),
     (r'"{\"password\": \"a b\", \"n\": 1}"', r'"{\"password\": ***, \"n\": 1}"'),
     ("User(password=Secret('a b'), n=1)", "User(password=***, n=1)"),
     ("auth=('ada', 'x') n=1", "auth=*** n=1"),
@@ -233,6 +242,30 @@ TEXTS_WITH_SECRETS = [
     ("got Bearer 1|a1b2c3d4!e5f6 today", "got Bearer *** today"),
     ("got Basic YWRhOnNlY3JldA== today", "got Basic *** today"),
     ("got eyJhbGciOiJub25lIn0.e30.c2ln today", "got *** today"),
+    ("/a?authorization=***&page=2 token=x", "/a?authorization=***&page=2 token=***"),
+    ("password:1234 user/password:hunter", "password:*** user/password:***"),
+    ("token: 12345 n=1", "token: *** n=1"),
+    ("password=nullable", "password=***"),
+    # An escaped line break starts a word.
+    (r"got 'a\nBearer a1b2c3d4'", r"got 'a\nBearer ***'"),
+    (rf"got 'a\nsk-{KEY}'", r"got 'a\n***'"),
+    (r"got 'a\neyJhbGciOiJub25lIn0.e30.c2ln'", r"got 'a\n***'"),
+    # Percent-encoded text.
+    ("GET /orders/x%20password%3Dhunter3 404", "GET /orders/x%20password%3D*** 404"),
+    ("GET /a?q=password%3Dx&n=%201", "GET /a?q=password%3D***&n=%201"),
+    ("GET /a?q=my+password%253Dx", "GET /a?q=my+password%253D***"),
+    ("GET /a?db=redis%3A%2F%2Fann%3Ax%40cache", "GET /a?db=redis%3A%2F%2F***%40cache"),
+    ("GET /a?h=Bearer%20a1b2c3d4", "GET /a?h=Bearer%20***"),
+    ("GET /a?f=%7B%22pwd%22%3A%22x%22%7D", "GET /a?f=%7B%22pwd%22%3A%22***%22%7D"),
+    # Database values.
+    ("[SQL: x]\n[parameters: ('a]', 'b')]\n(Help)", "[SQL: x]\n[parameters: ***]\n(Help)"),
+    ("[parameters: ('truncat", "[parameters: ***]"),
+    ("[generated in 0.0001s] ('a', 'b')", "[generated in 0.0001s] ***"),
+    ("DETAIL:  Failing row contains (1, b).", "DETAIL:  Failing row contains ***"),
+    (
+        "insert into a (id, password) values (1, 'it''s'),\n(2, ?)\nand 'more'",
+        "insert into a (id, password) values (1, ***),\n(2, ?)\nand 'more'",
+    ),
     ("-----BEGIN PRIVATE KEY-----\nx\n-----END", "-----BEGIN PRIVATE KEY-----***-----END"),
 ]
 
@@ -246,7 +279,7 @@ def test_text_redaction(text, expected):
 
 
 @pytest.mark.medium
-def test_shortcut_for_single_words_redacts_exactly_what_the_full_path_does():
+def test_quick_tests_skip_nothing_that_the_patterns_would_redact(monkeypatch):
     rng = random.Random(0)
     # The examples supply the words, so a new credential format is covered once it has an example.
     examples = " ".join(text for text, _ in TEXTS_WITH_SECRETS)
@@ -258,8 +291,23 @@ def test_shortcut_for_single_words_redacts_exactly_what_the_full_path_does():
             chosen = rng.choices(words, k=rng.randint(1, 3))
             texts.append(rng.choice(separators).join(chosen))
 
-    for text in [*words, *texts]:
-        assert redact_text(text) == redaction._apply_text_rules(text), text
+    pieces = re.findall(r"[\w.-]+|\W", examples)
+    for _ in range(5000):
+        start = rng.randrange(len(pieces))
+        chosen = pieces[start : start + rng.randint(2, 12)]
+        chosen[rng.randrange(len(chosen))] = rng.choice([*pieces, *SECRET_NAMES.split()])
+        texts.append("".join(chosen))
+    texts += words
+    redacted = [text_patterns.redact_secrets(text) for text in texts]
+    single_words = [word for word in texts if re.fullmatch(r"[\w.-]+", word)]
+    assert [*map(redact_text, single_words)] == [*map(text_patterns.redact_secrets, single_words)]
+
+    monkeypatch.setattr(secret_clues, "may_name_a_secret", lambda *_: True)
+    monkeypatch.setattr(secret_clues, "may_have_one_time_link", lambda _: True)
+    monkeypatch.setattr(text_patterns, "_may_have_prefixed_key", lambda _: True)
+
+    for text, expected in zip(texts, redacted, strict=True):
+        assert text_patterns.redact_secrets(text) == expected, text
 
 
 @pytest.mark.parametrize(
@@ -282,6 +330,14 @@ def test_shortcut_for_single_words_redacts_exactly_what_the_full_path_does():
         "failed with ExpiredTokenException: 401 Unauthorized",
         "tokenize.TokenError: ('EOF in multi-line statement', (2, 0))",
         "JWTError: expired",
+        "GET http://auth:8080/health failed",
+        "POST /v1/token:refresh?n=1",
+        "see token.py:12, and has_token=False, password=None",
+        "GET /search?q=rye%20bread%3A%20100%25",
+        "INSERT INTO users (name, city) VALUES ('ada', 'Leeds')",
+        "SELECT a.id \nFROM a JOIN b ON a.token = b.token \nWHERE a.password = b.password",
+        "failed\n[SQL: UPDATE a SET token=b.token\nFROM b]\n(Help)",
+        '  File "app.py", line 3, in main\n    token = fetch("ada")\nValueError: no such user',
         "task-1",
         "sk-SK",
         f"task-{KEY}",
@@ -294,17 +350,79 @@ def test_harmless_text_is_unchanged(text):
 
 @pytest.mark.security
 @pytest.mark.parametrize(
-    ("text", "expected"),
+    ("code", "expected"),
     [
-        ("[SQL: x]\n[parameters: ('a]', 'b')]\n(Help)", "[SQL: x]\n[parameters: ***]\n(Help)"),
-        ("[parameters: ('truncat", "[parameters: ***]"),
-        ("[generated in 0.0001s] ('a', 'b')", "[generated in 0.0001s] ***"),
-        ("DETAIL:  Failing row contains (1, b).", "DETAIL:  Failing row contains ***"),
+        ("password = 'it''s' AND token = $1::TEXT", "password = *** AND token = $1::TEXT"),
+        ('"a"."token" = "b"."token" AND otp = 1234', '"a"."token" = "b"."token" AND otp = ***'),
+        (
+            "connect('host=db password=x', token=token)",
+            "connect('host=db password=***', token=token)",
+        ),
+        ("get('https://ann:x@h', auth=auth)", "get('https://***@h', auth=auth)"),
+        ("send(email='a@b', to=User(email=email))", "send(email=***, to=User(email=email))"),
     ],
 )
-def test_sql_parameters_are_redacted_for_display_only(text, expected):
-    assert Secrets().text(text) == expected
-    assert redact_text(text) == text
+def test_code_only_loses_its_literals(code, expected):
+    redactor = ValueRedactor(frozenset({"email"}))
+    stack_trace = '  | File "app.py", line 3, in main\n  |   {}\n  | OSError: token={}'
+
+    assert redactor.code(code) == expected
+    assert redactor.text(stack_trace.format(code, "x")) == stack_trace.format(expected, "***")
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("value", "expected"),
+    [
+        ({"token": {"a": ["x"], "b": "y"}, "n": 1}, {"token": "***", "n": 1}),
+        ({"note": "Cookie: a=x", "has_token": True}, {"note": "Cookie: ***", "has_token": True}),
+        ({"body": '{"pwd": ["x"]}', "n": "é"}, {"body": '{"pwd": "***"}', "n": "é"}),
+        ([["x-api-key", "x"], {"email": [1]}], [["x-api-key", "***"], {"email": "***"}]),
+        ({"redis://a:x@h": 1, "password": None}, {"redis://***@h": 1, "password": None}),
+    ],
+)
+def test_json_stays_valid(value, expected):
+    redacted = ValueRedactor(frozenset({"email"})).text(json.dumps(value, indent=2))
+
+    assert json.loads(redacted) == expected
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("finds_secrets", [True, False])
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("Order(email='a@b', n=1)", "Order(email=***, n=1)"),
+        ("sent \x1b[36memail\x1b[0m=a@b n=1", "sent email=*** n=1"),
+        ("{'email': 'a b', 'n': 1}", "{'email': ***, 'n': 1}"),
+        ("Order(email=Address(home=('a', 'b'), work='c'))", "Order(email=***"),
+        ("Unknown email: try again", "Unknown email: try again"),
+        ("WHERE email = ? AND has_email=1", "WHERE email = ? AND has_email=1"),
+    ],
+)
+def test_sensitive_keys_are_masked_where_they_are_printed_as_fields(text, expected, finds_secrets):
+    assert ValueRedactor(frozenset({"email"}), finds_secrets).text(text) == expected
+
+
+@pytest.mark.security
+def test_bytes_are_only_decoded_if_they_contain_or_name_a_private_value():
+    redactor = ValueRedactor(frozenset({"email"}))
+    value = {b"email": b"a@b", "headers": [(b"cookie", b"a=x")], "body": "é&pwd=x".encode()}
+
+    assert redactor.value(redactor.simplify([value, b"AB12"])) == [
+        {"email": "***", "headers": [["cookie", "***"]], "body": "é&pwd=***"},
+        b"AB12".hex(),
+    ]
+    assert redactor.value((b"pwd=x", b"\xff", 7)) == (b"pwd=***", b"\xff", 7)
+
+
+def test_object_is_only_converted_if_it_contains_a_secret():
+    harmless = SimpleNamespace(user="ada")
+
+    assert ValueRedactor().value([harmless, SimpleNamespace(pwd="x")]) == [
+        harmless,
+        "namespace(pwd=***)",
+    ]
 
 
 def test_colors_of_harmless_text_are_removed_for_display_only():
@@ -339,7 +457,7 @@ def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
     catalog = Catalog([own, *load("modboss").documents])
     monkeypatch.setattr(bound_redaction, "bridges", [SimpleNamespace(catalog=catalog)])
     catalog.govern(Telemetry())
-    assert sensitive_log_fields() == {"iban", "bank.iban"}
+    assert bound_redaction.current_redactor().values.keys == {"iban", "bank.iban"}
 
 
 REPEATED_UNITS = r"""
@@ -363,6 +481,13 @@ REPEATED_UNITS = r"""
         "TokenError: ",
         "TokenError: a1",
         "[no key",
+        "insert into a (",
+        "insert into a (pwd) values '",
+        "\n[SQL: token=a ",
+        '\n  File "token=a',
+        "%3Dtoken",
+        "token:1",
+        '"a ',
         "-----BEGIN PRIVATE KEY-----",
     ],
 )
@@ -425,9 +550,9 @@ def test_rules_that_are_skipped_for_paths_and_addresses_would_not_change_them(mo
     words = ["password", "token", "Bearer", "basic", "--secret", "hunter2hunter2", "5B", "https"]
     parts = [*words, *"_./@+-", "//"]
     texts = ["".join(rng.choices(parts, k=rng.randint(2, 8))) for _ in range(2000)]
-    assert all(map(redaction._PATH_OR_ADDRESS.fullmatch, texts))
-    redacted = [redaction._apply_text_rules(text) for text in texts]
+    assert all(map(text_patterns._PATH_OR_ADDRESS.fullmatch, texts))
+    redacted = [text_patterns.redact_secrets(text) for text in texts]
 
-    monkeypatch.setattr(redaction, "_PATH_OR_ADDRESS", re.compile(""))
+    monkeypatch.setattr(text_patterns, "_PATH_OR_ADDRESS", re.compile(""))
 
-    assert [redaction._apply_text_rules(text) for text in texts] == redacted
+    assert [text_patterns.redact_secrets(text) for text in texts] == redacted

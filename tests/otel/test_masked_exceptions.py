@@ -18,8 +18,7 @@ from opentelemetry.trace import StatusCode, get_current_span
 
 import heliograph
 from heliograph import Error, otel
-from heliograph.catalog import Catalog, load_text
-from heliograph.otel.recording import sensitive_values
+from heliograph.catalog import Catalog, load_text, sensitive_values
 from heliograph.otel.recording.exceptions import message_of, stacktrace_of
 from tests.support.exporting import exporting, run_script
 

@@ -79,13 +79,13 @@ ACCEPTED = [
     ),
     Accepted(
         "event: password in a URL without *",
-        f"Console|JsonLines|LogLine|{_SNAPSHOTS}",
-        "With or without a catalog, local output only redacts the fields with a URL attribute.",
+        _SNAPSHOTS,
+        "A snapshot's repr doesn't redact URLs.",
     ),
     Accepted(
         "exception: *|library: exception's *",
-        f"Console|JsonLines|LogLine|{_SNAPSHOTS}",
-        "Only the export masks values in exceptions. Locally, that takes `exceptions: class`.",
+        _SNAPSHOTS,
+        "A snapshot's repr doesn't mask values in exceptions. That takes `exceptions: class`.",
     ),
     Accepted(
         "event: undeclared key of a public event",
@@ -103,7 +103,8 @@ ACCEPTED = [
         "The body of an event's record repeats its attributes, so a processor must scrub both.",
     ),
     Accepted(
-        "library: *|logging: extra *|exception: * logging record|LoggingHandler: * secret extra",
+        "library: *|logging: extra *|logging: message *|exception: * logging record"
+        "|LoggingHandler: * secret extra",
         "OTLP *",
         "Libraries and log handlers call the application's own providers, bypassing heliograph.",
         lambda run: run.has_own_providers,
@@ -121,12 +122,6 @@ ACCEPTED = [
         lambda run: run.has_own_providers,
     ),
     Accepted(
-        "exception: sensitive field *",
-        "OTLP logs|console exporter|disk buffer|page",
-        "`LogLine`'s line for an undeclared event is exported, with the exception's message.",
-        lambda run: run.catalog == "loaded" and run.lacks != "processors",
-    ),
-    Accepted(
         "exception: *",
         "OTLP spans|OTLP logs|page",
         "A standalone module that calls the providers directly doesn't mask values in exceptions.",
@@ -137,14 +132,6 @@ ACCEPTED = [
         _EXPORTS,
         "The events of a catalog that isn't exported count as undeclared, apart from its marks.",
         lambda run: run.catalog == "loaded",
-    ),
-    Accepted(
-        "event: password in a URL without *",
-        "OTLP logs|console exporter|disk buffer",
-        "`LogLine`'s line for an undeclared event is exported unchanged, like any log message.",
-        lambda run: (
-            run.catalog == "loaded" and not run.has_own_providers and run.lacks != "processors"
-        ),
     ),
     Accepted(
         "processor: * of an event's *",

@@ -9,6 +9,7 @@ The rules are:
     log handler may export them.
 *   The same names are masked as keys inside another field's mappings and lists.
 *   A URL is redacted, except in baggage, which another service needs unchanged.
+*   The secrets of an undeclared field are masked, except in baggage. See `export_redaction`.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from typing import Any, Final, TypeAlias
 from heliograph._core.declared_catalogs import bridges
 from heliograph._core.policy import Policy, record
 from heliograph._core.values import EMPTY, Error, Ok
+from heliograph.catalog.export_redaction import Redactor
 from heliograph.catalog.exported import sensitive_keys
 from heliograph.catalog.model import Document, FieldSpec
 from heliograph.catalog.redaction import (
@@ -29,11 +31,11 @@ from heliograph.catalog.redaction import (
     mask_keys,
     redacted_urls,
 )
-from heliograph.plain import plain
 
 _Fields: TypeAlias = Mapping[str, Any]
 
 _URL_AND_ROUTE_ATTRIBUTES: Final = URL_ATTRIBUTES | {HTTP_ROUTE}
+_TEXT_AND_CONTAINER_TYPES: Final = frozenset({str, dict, list, tuple})
 
 
 class BoundRules:
@@ -47,6 +49,8 @@ class BoundRules:
     Attributes:
         declared: The consumer's own context fields by key. The first declaration of a key wins.
         unexported: The names that are sensitive or have `attribute: none`.
+        redactor: Redacts the values that may be exported.
+        local_redactor: Redacts other output, to which `attribute: none` doesn't apply.
     """
 
     def __init__(
@@ -84,6 +88,9 @@ class BoundRules:
             ),
         )
 
+        self.redactor: Redactor = Redactor(policy, self.unexported)
+        self.local_redactor: Redactor = Redactor(policy, self._sensitive)
+
         attributes = [
             *((name, name) for name in _URL_AND_ROUTE_ATTRIBUTES),
             *((key, name) for key, names in policy.context_attributes.items() for name in names),
@@ -109,6 +116,10 @@ class BoundRules:
             return withheld | self._policy.hidden_bindings(names, self.declared)
         return withheld
 
+    def is_declared(self, name: str) -> bool:
+        """Return whether any known catalog declares a bound field."""
+        return name in self.declared or name in self._policy.context_attributes
+
     def visible(self, fields: _Fields, *, exported: bool = True) -> _Fields:
         """Return the fields that are not `withheld`, with their URLs redacted."""
         withheld = self.withheld(fields, exported=exported)
@@ -126,7 +137,7 @@ class BoundRules:
         if names := (self.unexported if exported else self._sensitive).union(keys):
             for name, value in fields.items():
                 if issubclass(type(value), (Mapping, MutableSequence, tuple, Ok, Error)):
-                    simplified = plain(value, messages=messages)
+                    simplified = self.redactor.values.simplify(value, messages=messages)
                     if (masked := mask_keys(simplified, names)) != simplified:
                         fields = {**fields, name: masked}
         return fields
@@ -138,11 +149,25 @@ class BoundRules:
         """
         cached_fields, masked = self._last_masked
         if fields is not cached_fields:
-            masked = visible = self.visible(fields)
-            if len(visible) < len(fields):
-                masked = {name: visible.get(name, REDACTED) for name in fields}
+            visible = self.visible(fields)
+            masked = {
+                name: self._redact_field(name, visible[name]) if name in visible else REDACTED
+                for name in fields
+            }
             self._last_masked = (fields, masked)
         return masked
+
+    def _redact_field(self, name: str, value: object) -> object:
+        """Mask a field's secrets. An object isn't read, because that could run a query."""
+        if self.is_declared(name):
+            return value
+        if self.redactor.masks(name, value):
+            return REDACTED
+        if type(value) not in _TEXT_AND_CONTAINER_TYPES:
+            return value
+        simplified = value if type(value) is str else self.redactor.values.simplify(value)
+        redacted = self.redactor.message(simplified)
+        return value if redacted == simplified else redacted
 
     def url_fields(self, names: Iterable[str]) -> list[tuple[str, str]]:
         """Return the name and attribute of each bound field that holds a URL or a route."""
@@ -186,6 +211,11 @@ class BoundRedactor:
 
 shared_redactor: Final = BoundRedactor()
 """The redactor of the consumers that have no catalogs of their own, such as log lines."""
+
+
+def current_redactor() -> Redactor:
+    """Return the redactor for the catalogs that are known now."""
+    return shared_redactor.rules().redactor
 
 
 def is_masked_binding(name: str, value: object, fields: _Fields) -> bool:

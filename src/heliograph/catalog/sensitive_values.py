@@ -106,7 +106,7 @@ def sensitive_texts_in(logged: logging.LogRecord, raised: object = None) -> Sequ
     # Most records need no search.
     if not (_remembered or sensitive_values_of_open_spans() or _sensitive_bound_values()):
         return ()
-    exceptions = [*_find_exceptions([raised, *vars(logged).values()], _MAX_LOGGED_DEPTH)]
+    exceptions = [*find_exceptions([raised, *vars(logged).values()])]
     return sensitive_texts(*exceptions) if exceptions or sys.exception() is not None else ()
 
 
@@ -211,12 +211,15 @@ def _chain_of(exceptions: Iterable[object], *, contexts: bool = True) -> list[Ba
     return list(chain.values())
 
 
-def _find_exceptions(values: Iterable[Any], depth: int) -> Iterator[BaseException]:
+def find_exceptions(
+    values: Iterable[Any], depth: int = _MAX_LOGGED_DEPTH
+) -> Iterator[BaseException]:
+    """Yield the exceptions among some values, including those in results and containers."""
     for value in values:
         kind = type(value)
         if issubclass(kind, BaseException):
             yield value
         elif kind is Error:
-            yield from _find_exceptions([value.reason], depth)
+            yield from find_exceptions([value.reason], depth)
         elif depth and kind in (dict, list, tuple):
-            yield from _find_exceptions([*value.values()] if kind is dict else value, depth - 1)
+            yield from find_exceptions([*value.values()] if kind is dict else value, depth - 1)

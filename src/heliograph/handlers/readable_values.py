@@ -80,7 +80,12 @@ def _format_exception(error: BaseException, value: dict[str, Plain]) -> str:
     if not message:
         return kind
     # `OSError` stores any two arguments as `errno` and `strerror`.
-    if isinstance(error, OSError) and isinstance(error.errno, int) and error.strerror:
+    if (
+        isinstance(error, OSError)
+        and isinstance(error.errno, int)
+        and error.strerror
+        and message == str(error)  # otherwise, the message was redacted or truncated
+    ):
         names = [repr(path) for path in (error.filename, error.filename2) if path is not None]
         return ": ".join([str(error.strerror), *names])
     is_heliograph_error = type(error).__module__.partition(".")[0] == "heliograph"

@@ -201,7 +201,7 @@ def test_secret_fields_are_omitted_or_redacted(exported: list[Any], log: logging
     for record in exported:
         named = {key: value for key, value in record.attributes.items() if key[:5] != "code."}
         assert named == {
-            "user": '{"id": 7, "password": ***}',
+            "user": '{"id": 7, "password": "***"}',
             "url": "https://***@quay.example/",
             "box": "B4",
         }

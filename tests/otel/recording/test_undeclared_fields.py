@@ -8,6 +8,7 @@ import builtins
 import pytest
 
 from heliograph import Telemetry
+from heliograph.catalog.bound_redaction import current_redactor
 from heliograph.catalog.exported import TRUNCATED
 from heliograph.metrics.series.values_without_events import scalars
 from heliograph.otel.recording.attributes import AttributeLimits, merge_attributes
@@ -22,7 +23,7 @@ def convert(fields, unfit=None, **limits):
     converter = ExtraFields(AttributeLimits(**limits), unfit)
     attributes = {}
     for name, value in fields.items():
-        converter.add(attributes, name, value)
+        converter.add(attributes, name, value, current_redactor())
     return attributes
 
 

@@ -60,7 +60,7 @@ def test_sensitive_attributes_come_from_the_catalog() -> None:
         ("GET /login?token=abc&page=1", "GET /login?token=***&page=1"),
         ("Authorization: Bearer abcdef next", "Authorization: *** next"),
         ("sent bearer abcdefghijkl", "sent bearer ***"),
-        ('{"password": "a b", "user": "ann"}', '{"password": ***, "user": "ann"}'),
+        ('{"password": "a b", "user": "ann"}', '{"password": "***", "user": "ann"}'),
         ("SERVER=db;UID=ann;PWD=a1", "SERVER=db;UID=ann;PWD=***"),
         ("postgres://ann:pass@db/shop", "postgres://***@db/shop"),
         ("basic auth is on, 5 tokens used", "basic auth is on, 5 tokens used"),

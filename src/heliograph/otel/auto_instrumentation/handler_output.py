@@ -14,6 +14,7 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from heliograph.catalog.bound_redaction import current_redactor
 from heliograph.catalog.redaction import (
     REDACTED,
     is_secret_field,
@@ -21,7 +22,6 @@ from heliograph.catalog.redaction import (
     redact_printed_fields,
     redact_text,
 )
-from heliograph.catalog.sensitive_names import sensitive_log_fields
 from heliograph.catalog.text_masking import escaped_forms, replace_text
 from heliograph.plain import DICT_TYPES
 
@@ -77,7 +77,8 @@ class HandlerOutput(NamedTuple):
 
 
 def _is_hidden(name: str, value: object) -> bool:
-    return name in sensitive_log_fields() or is_secret_field(name, value)
+    redactor = current_redactor()
+    return name in redactor.values.keys or redactor.hides(name, value)
 
 
 def _format_with_masks(
@@ -109,7 +110,10 @@ def _mask_rendered_message(record: logging.LogRecord, body: str) -> str:
 
 def _mask_text(text: str) -> str:
     """Mask JSON by its keys, so that it stays valid, and anything else by the rules for text."""
-    names = sensitive_log_fields()
+    redactor = current_redactor().values
+    if not redactor.finds_secrets:
+        return redactor.text(text)
+    names = redactor.keys
     try:
         parsed = json.loads(text)
         masked = _mask_json(parsed, names)
@@ -144,7 +148,7 @@ def _find_replacements(
             yield from _find_replacements(item, depth + 1, hidden=hidden)
     elif value is not None:
         for text in [value] if isinstance(value, str) else _printed_forms(value):
-            redacted = REDACTED if hidden else redact_text(text)
+            redacted = REDACTED if hidden else current_redactor().values.text(text)
             if text and redacted != text:
                 yield from zip(escaped_forms(text), escaped_forms(redacted), strict=True)
 

@@ -18,8 +18,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
+from heliograph.catalog.export_redaction import observations
 from heliograph.catalog.exported import EXCEPTION_MESSAGE, EXCEPTION_TYPE
 from heliograph.catalog.model import ERROR_TYPE
+from heliograph.catalog.redaction import HTTP_ROUTE
 from heliograph.otel.process.hooks import guarded
 
 if TYPE_CHECKING:
@@ -37,6 +39,7 @@ def correct_outcome(span: Any) -> None:
     if span.kind is SpanKind.CLIENT:
         return  # an outgoing call with a remote parent, for which a 4xx response is an error
     status, attributes = span.status, span.attributes
+    observations.routes.remember(attributes.get(HTTP_ROUTE))
     if status.status_code is StatusCode.ERROR and _is_fastapi_disconnect(span):
         with guarded("Clearing the error status of closed streams"):
             span._status = Status()

@@ -32,8 +32,12 @@ from opentelemetry.sdk.resources import (
 )
 from opentelemetry.sdk.version import __version__ as sdk_version
 
+from heliograph.catalog.bound_redaction import current_redactor
+
 if TYPE_CHECKING:
     from heliograph.metrics.shared.workers import Workers
+
+_COMMAND: Final = ("process.command_args", "process.command_line")
 
 
 def detect_resource(attributes: Mapping[str, Any]) -> Resource:
@@ -72,7 +76,10 @@ class ProcessResource(Resource):
     """
 
     def __init__(self, base: Resource, fixed: frozenset[str] = frozenset()) -> None:
-        super().__init__(dict(base.attributes), base.schema_url)
+        # Other attributes stay as they are, because some backends expect their token among them.
+        command = {name: base.attributes[name] for name in _COMMAND if name in base.attributes}
+        redacted = current_redactor().attributes(command) if command else {}
+        super().__init__({**base.attributes, **redacted}, base.schema_url)
         self.fixed: frozenset[str] = fixed
         self._current_attributes: Mapping[str, Any] = super().attributes
         self.configured_instance_id: str | None = None

@@ -3,14 +3,11 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
-
-from heliograph.catalog.redaction import is_secret, is_secret_field, redact_text
+from heliograph.catalog.export_redaction import Redactor
 from heliograph.otel.recording.attributes import (
-    MIN_SCAN_LENGTH,
     AttributeLimits,
     Attributes,
-    convert_free_value,
+    convert_undeclared,
     mark_truncated,
 )
 from heliograph.otel.recording.omitted_values import OmittedValues
@@ -25,19 +22,14 @@ class ExtraFields:
     """
 
     def __init__(self, limits: AttributeLimits, unfit: OmittedValues | None = None) -> None:
-        self._max_length = limits.text
-        self._scan_limits = replace(limits, text=max(limits.text, MIN_SCAN_LENGTH))
+        self._limits = limits
         self._unfit = unfit or OmittedValues()
 
-    def add(self, attributes: Attributes, name: str, value: object) -> None:
+    def add(self, attributes: Attributes, name: str, value: object, redactor: Redactor) -> None:
         """Add a field unless it is secret. This raises whatever the value's methods raise."""
-        if is_secret(name) and is_secret_field(name, value):  # the first is cached, and so faster
+        if redactor.hides(name, value):
             self._unfit.note_secret(name)
             return
-        converted, truncated = convert_free_value(value, self._scan_limits)
-        if type(converted) is str:
-            converted = redact_text(converted)
-            if truncated or len(converted) > self._max_length:
-                converted = converted[: self._max_length]
-                mark_truncated(attributes, name)
-        attributes[name] = converted
+        attributes[name], truncated = convert_undeclared(value, self._limits, redactor)
+        if truncated:
+            mark_truncated(attributes, name)

@@ -84,6 +84,10 @@ if not TYPE_CHECKING and not _PROVIDER_TAKES_LIMITS:
             self.max_log_record_attribute_length = self.max_attribute_length
 
 
+class EventLogRecord(LogRecord):
+    """The record of an event. Its body needs no redaction, since it only repeats its attributes."""
+
+
 def limit_options(limits: LogRecordLimits) -> dict[str, Any]:
     """Return the keyword arguments that pass `limits` to an SDK logger provider.
 
@@ -93,6 +97,7 @@ def limit_options(limits: LogRecordLimits) -> dict[str, Any]:
 
 
 __all__ = [
+    "EventLogRecord",
     "LogRecord",
     "LogRecordLimits",
     "LogRecordProcessor",

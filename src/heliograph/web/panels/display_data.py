@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.catalog.log_body import is_derived_body
-from heliograph.catalog.redaction import redact_text
+from heliograph.catalog.redaction import ValueRedactor, redact_text
 from heliograph.plain import Limits, Plain, pairs, plain, rendered
 from heliograph.web.panels.calls import (
     MAX_STATEMENT_LENGTH,
@@ -56,7 +56,14 @@ def _redact_head(text: str) -> str:
 
 
 # OpenTelemetry's default is 128 attributes too. Fewer would lose a request's status, which is last.
-_LIMITS: Final = Limits(depth=3, items=128, text=400, nodes=256, before_truncation=_redact_head)
+_LIMITS: Final = Limits(
+    depth=3,
+    items=128,
+    text=400,
+    nodes=256,
+    before_truncation=_redact_head,
+    decode=ValueRedactor().decode,
+)
 _STATEMENT_LIMITS: Final = Limits(text=MAX_STATEMENT_LENGTH, before_truncation=_redact_head)
 
 
