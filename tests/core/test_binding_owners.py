@@ -91,6 +91,15 @@ def test_binding_in_a_global_variable_is_reported_at_exit() -> None:
     assert "Traceback" not in stderr
 
 
+def test_report_during_finalization_goes_to_stderr(monkeypatch, capsys, caplog) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("sys.is_finalizing", lambda: True)
+        bind(region="north")
+
+    assert "did not bind region" in capsys.readouterr().err
+    assert caplog.records == []
+
+
 def test_bind_without_a_python_caller_is_reported(caplog) -> None:
     _thread.start_new_thread(bind, ({"tenant": "acme"},))
 

@@ -39,9 +39,13 @@ from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog import Catalog
 from heliograph.catalog.bound_redaction import BoundRedactor, shared_redactor
 from heliograph.catalog.model import Document
+from heliograph.otel.recording.current_span import CURRENT_CONTEXT
 from heliograph.otel.recording.exceptions import encodable
 from heliograph.otel.settings.propagation import get_global_textmap, set_global_textmap
 from heliograph.plain import unwrapped
+
+_BAGGAGE_KEY: Final = next(iter(set_baggage("name", "value", Context())))
+"""The context key of the baggage. `bind` and `bound` read it, and `get_all` is much slower."""
 
 _log: Final = logging.getLogger("heliograph.otel")
 _NAME_SYMBOLS: Final = "!#$%&'*+.^_`|~-"  # allowed in an HTTP token, besides letters and digits
@@ -105,7 +109,7 @@ class Baggage:
             set_global_textmap(current._inner)
 
     def _receive(self) -> Mapping[str, Any]:
-        current = get_all()
+        current: Any = CURRENT_CONTEXT.get().get(_BAGGAGE_KEY)
         if not current:
             return EMPTY
         converted = {
