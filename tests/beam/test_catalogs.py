@@ -246,7 +246,6 @@ async def test_polling_stops_at_the_end_of_the_events_block(shop) -> None:
 @pytest.mark.security
 @pytest.mark.parametrize(("text", "stays_sensitive"), [("false", True), ("true", False)])
 def test_string_as_the_sensitive_flag_is_parsed(text: str, stays_sensitive: bool) -> None:
-    documents = catalogs.read("phoenix", sensitive=text).documents
+    event = catalogs.read("phoenix", sensitive=text).events["phoenix.live_view.mount.start"]
 
-    [phoenix] = [document for document in documents if document.name == "phoenix"]
-    assert any(field.sensitive for field in phoenix.fields.values()) is stays_sensitive
+    assert any(use.field.sensitive for use in event.metadata) is stays_sensitive

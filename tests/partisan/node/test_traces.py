@@ -90,9 +90,10 @@ async def broadcast(a, b):
         ({}, [call, request]),
         ({"trace": True}, [call, request, send, send_causal, broadcast]),
         ({"trace": False}, []),
+        ({"trace": "false"}, []),
         ({"emulate_erlang": True}, []),
     ],
-    ids=["default", "on", "off", "erlang"],
+    ids=["default", "on", "off", "off as a string", "erlang"],
 )
 @virtual_time
 async def test_trace_option_selects_what_carries_the_context(options, expected):
