@@ -18,6 +18,7 @@ from heliograph.beam.distribution.cookies import find_cookie
 from heliograph.beam.errors import CookieError
 from heliograph.handlers import LogLine
 from heliograph.otel.settings.configuration import SIGNALS, Options, resolve_settings
+from heliograph.partisan.cluster_secret import load_keyring
 from tests.support.exporting import running_app
 from tests.support.processes import BIN, run_process
 
@@ -96,6 +97,7 @@ ENTRY_POINTS = {
     "handler": lambda _: LogLine(),
     "launcher": lambda _: create_instrumentor(),
     "cookie": look_for_a_cookie,
+    "cluster secret": lambda _: load_keyring(None),
 }
 
 

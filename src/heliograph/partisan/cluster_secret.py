@@ -7,6 +7,7 @@ import logging
 import os
 from typing import Final
 
+from heliograph._util.environment_variables import warn_misnamed_variables
 from heliograph.partisan.limits import as_tuple
 from heliograph.partisan.wire.authentication import MIN_KEY_BYTES, Keyring
 
@@ -29,6 +30,7 @@ def load_keyring(secret: object, source: str = "secret") -> Keyring | None:
     if secret is None:
         value = os.environ.get(ENVIRONMENT_VARIABLE)
         if value is None:
+            warn_misnamed_variables()
             return None
         # An empty value usually means that a deployment failed to inject the secret, so it must
         # not disable authentication.
