@@ -303,6 +303,7 @@ def test_quick_tests_skip_nothing_that_the_patterns_would_redact(monkeypatch):
     assert [*map(redact_text, single_words)] == [*map(text_patterns.redact_secrets, single_words)]
 
     monkeypatch.setattr(secret_clues, "may_name_a_secret", lambda *_: True)
+    monkeypatch.setattr(secret_clues, "may_have_parameter", lambda _: True)
     monkeypatch.setattr(secret_clues, "may_have_one_time_link", lambda _: True)
     monkeypatch.setattr(text_patterns, "_may_have_prefixed_key", lambda _: True)
 

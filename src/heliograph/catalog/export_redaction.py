@@ -43,6 +43,7 @@ _MESSAGES: Final = _STATEMENTS | {EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE}
 _IDENTIFIER: Final = lazy_pattern(
     r"(?!.*\.(?:header|metadata|parameter)\.)(?:.*\.)?(?:session\.id|secret\.arn|\w+\.session_id)"
 )
+_NUMBER_TYPES: Final = frozenset({int, float, bool})
 _MAX_LOGGED_NAMES: Final = 100
 _MAX_LOGGED_NAME_LENGTH: Final = 100
 
@@ -108,7 +109,7 @@ class Redactor:
         """Redact a log record's body, a status, or the text of an exception."""
         if type(message) is not str:
             return self._value(message)
-        if self.values.finds_secrets:
+        if "/" in message and self.values.finds_secrets:
             message = observations.routes.redact(message)
         return self.values.text(message)
 
@@ -131,13 +132,16 @@ class Redactor:
         """Redact the value of a span's, an event's, a link's or a log record's attribute."""
         if name in self.exempt:
             return value
-        if self.masks(name, value):
+        if is_secret(name) and self.masks(name, value):  # the first test is cached, and so faster
             return (REDACTED,) if type(value) in {list, tuple} else REDACTED
-        if name in _STATEMENTS and type(value) is str:
+        if type(value) is not str:
+            return value if type(value) in _NUMBER_TYPES else self._value(value)
+        if name in _STATEMENTS:
             return self.values.code(value)
-        if name in URL_ATTRIBUTES:  # its own route applies, and not one that it resembles
-            return self._value(value)
-        return self.message(value)
+        # A URL attribute has been redacted with its own route, and not with one that it resembles.
+        if "/" in value and name not in URL_ATTRIBUTES:
+            return self.message(value)
+        return self.values.text(value)
 
     def attributes(self, attributes: Mapping[str, Any] | None) -> dict[str, Any]:
         """Return a redacted copy of some attributes, whose URLs must not be truncated yet."""

@@ -10,21 +10,39 @@ A test may be true for a harmless text, but must never be false for one that its
 
 from __future__ import annotations
 
+import re
 from functools import lru_cache
+from string import ascii_lowercase, ascii_uppercase
 from typing import Final
 
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog.url_redaction import is_secret
 
+_FOLDING: Final = bytes.maketrans(
+    f"{ascii_uppercase}?;#".encode(), f"{ascii_lowercase}&&&".encode()
+)
+# The ASCII ranges are redundant, but `re` tests them faster than `\w`.
+_WORD: Final = r"a-zA-Z0-9_.\w-"
 # `name:` or `"two words":`, reversed.
-_REVERSED_NAME: Final = lazy_pattern(r""":[ \t]*+([\\"'`\])]++[\w. -]{1,128}+|[\w.-]{1,128}+)""")
+_REVERSED_NAME: Final = lazy_pattern(
+    rf""":[ \t]*+([\\"'`\])]++[ {_WORD}]{{1,128}}+|[{_WORD}]{{1,128}}+)"""
+)
 # `("name",`, reversed.
-_REVERSED_PAIR: Final = lazy_pattern(r""",(["'][\w.-]++)["']b?[(\[]""")
+_REVERSED_PAIR: Final = lazy_pattern(rf""",(["'][{_WORD}]++)["']b?[(\[]""")
 _LONG_OPTION: Final = lazy_pattern(r"--[\w-]++")
-_SQL_PASSWORD: Final = lazy_pattern(r"password ++'")
+_SQL_PASSWORD: Final = re.compile(rb"password ++'")
+_PARAMETER: Final = re.compile(rb'&[^&=\s"]*+=')
 # The ends of names in a percent-encoded form, and in a multipart form or its `repr`.
 _FORM_DELIMITERS: Final = ("%5", '"\r', '"\\r')
 _LONG_SEGMENT: Final = lazy_pattern(r"/[\w.:=+~$%-]{20}")
+
+
+def fold(text: str) -> bytes:
+    """Return a lowercase copy of a text, in which `&` stands for each delimiter of parameters.
+
+    Bytes are much faster to convert and search than a string with a character beyond Latin-1.
+    """
+    return text.encode(errors="replace").translate(_FOLDING)
 
 
 def find_names(text: str) -> set[str]:
@@ -41,14 +59,19 @@ def _names_in(reversed_match: str) -> tuple[str, str]:
     return name, name.rpartition(" ")[2]
 
 
-def may_name_a_secret(text: str, lowercase: str) -> bool:
+def may_name_a_secret(text: str, folded: bytes) -> bool:
     """Return whether a value in the text may follow a secret name."""
     return (
         any(map(is_secret, find_names(text)))
         or ("--" in text and any(map(is_secret, _LONG_OPTION.findall(text))))
-        or ("'" in text and _SQL_PASSWORD.search(lowercase) is not None)
+        or ("'" in text and _SQL_PASSWORD.search(folded) is not None)
         or any(map(text.__contains__, _FORM_DELIMITERS))
     )
+
+
+def may_have_parameter(folded: bytes) -> bool:
+    """Return whether the text has something like a URL's `?name=`, which may be percent-encoded."""
+    return b"%2" in folded or b"%3" in folded or _PARAMETER.search(folded) is not None
 
 
 def may_have_one_time_link(text: str) -> bool:

@@ -132,14 +132,16 @@ _SIGNED_JSON: Final = lazy_pattern(
 )
 # The API keys of OpenAI, Anthropic, Stripe, GitHub, GitLab and Slack.
 _KEY_PREFIXES: Final = ("sk-", "sk_live_", "gh[oprsu]_", "github_pat_", "glpat-", "xox[bp]-")
-_MIN_KEY_LENGTH: Final = 20  # without the prefix
+MIN_KEY_LENGTH: Final = 20  # without the prefix
 _PREFIXED_KEY: Final = lazy_pattern(
     r"(?:(?<!\w)|(?<=\\[nrt]))"
-    rf"(?:(?:{'|'.join(_KEY_PREFIXES)})[A-Za-z0-9_-]{{{_MIN_KEY_LENGTH},}}+"
+    rf"(?:(?:{'|'.join(_KEY_PREFIXES)})[A-Za-z0-9_-]{{{MIN_KEY_LENGTH},}}+"
     r"|A[KS]IA[A-Z0-9]{16}(?![A-Za-z0-9]))"  # AWS access key IDs have a fixed length
 )
 # These are much faster to search for, because they start with a prefix's last character.
-_AFTER_KEY_PREFIX: Final = rf"(?=[\w-]{{{_MIN_KEY_LENGTH}}})(?:(?<={')|(?<='.join(_KEY_PREFIXES)}))"
+_AFTER_KEY_PREFIX: Final = (
+    rf"(?<=[a-z].)(?=[\w-]{{{MIN_KEY_LENGTH}}})(?:(?<={')|(?<='.join(_KEY_PREFIXES)}))"
+)
 _KEY_AFTER_HYPHEN: Final = lazy_pattern(f"-{_AFTER_KEY_PREFIX}")
 _KEY_AFTER_UNDERSCORE: Final = lazy_pattern(f"_{_AFTER_KEY_PREFIX}")
 # A PEM block, up to its end marker or the end of a truncated text.
@@ -203,11 +205,6 @@ def redact_secrets(original: str, *, is_code: bool = False, decodings: int = 0) 
     return original if text == uncolored else text
 
 
-def may_be_credential(word: str) -> bool:
-    """Return whether a word without delimiters may have the format of a credential."""
-    return "eyJ" in word or (len(word) >= _MIN_KEY_LENGTH and _may_have_prefixed_key(word))
-
-
 def mask_printed_keys(text: str, keys: frozenset[str], *, is_code: bool = False) -> str:
     """Mask the value in `key=x` and `"key": x`, but not in prose such as `Unknown key: x`."""
     uncolored = strip_colors(text)
@@ -261,33 +258,33 @@ def _redact_encoded(decodings: int, part: re.Match[str]) -> str:
 
 
 def _redact_delimited(text: str, *, is_code: bool) -> str:
-    lowercase = text.lower()
+    folded = clues.fold(text)
     if "-----BEGIN" in text:
         text = _PRIVATE_KEY.sub(rf"\1{REDACTED}", text)
-    text = urls.redact_userinfo(_redact_database_values(text, lowercase))
+    text = urls.redact_userinfo(_redact_database_values(text, folded))
     # Both rules search the same text, since either could remove the word that the other needs.
     ranges: list[tuple[int, int]] = []
-    if "bearer " in lowercase or "basic " in lowercase:
+    if b"bearer " in folded or b"basic " in folded:
         ranges += [match.span(1) for match in _AUTH_CREDENTIALS.finditer(text)]
-    if clues.may_name_a_secret(text, lowercase):
+    if clues.may_name_a_secret(text, folded):
         ranges += _find_secret_values(text, is_code=is_code)
     if ranges:
         text = _redact_ranges(text, ranges)
-    if "=" in text or "%" in text:
+    if clues.may_have_parameter(folded):
         text = urls.redact_parameters(text, _PARAMETER_NAME_IN_TEXT, _UNQUOTED)
     return text
 
 
-def _redact_database_values(text: str, lowercase: str) -> str:
+def _redact_database_values(text: str, folded: bytes) -> str:
     if "[" in text:
         # Search first, because `sub` prepares its replacement template even if nothing matches.
         if _SQLALCHEMY_PARAMETERS.search(text):
             text = _SQLALCHEMY_PARAMETERS.sub(rf"\1{REDACTED}]", text)
         if _LOGGED_PARAMETERS.search(text):
             text = _LOGGED_PARAMETERS.sub(rf"\1{REDACTED}", text)
-    if "invalid input " in text or "Failing row " in text or "portal parameter $" in text:
+    if b"invalid input " in folded or b"failing row " in folded or b"parameter $" in folded:
         text = _VALUES_IN_ERROR.sub(rf"\1{REDACTED}", text)
-    if "insert into " in lowercase:
+    if b"insert into " in folded:
         text = _INSERT.sub(_redact_inserted_strings, text)
     return text
 
