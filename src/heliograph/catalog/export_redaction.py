@@ -43,6 +43,7 @@ _MESSAGES: Final = _STATEMENTS | {EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE}
 _IDENTIFIER: Final = lazy_pattern(
     r"(?!.*\.(?:header|metadata|parameter)\.)(?:.*\.)?(?:session\.id|secret\.arn|\w+\.session_id)"
 )
+_BEFORE_FRAME: Final = lazy_pattern(r'\n(?=  File ")')
 _NUMBER_TYPES: Final = frozenset({int, float, bool})
 _MAX_LOGGED_NAMES: Final = 100
 _MAX_LOGGED_NAME_LENGTH: Final = 100
@@ -138,6 +139,8 @@ class Redactor:
             return value if type(value) in _NUMBER_TYPES else self._value(value)
         if name in _STATEMENTS:
             return self.values.code(value)
+        if name == EXCEPTION_STACKTRACE:  # unlike a whole stack trace, its frames are often cached
+            return "\n".join(map(self.message, _BEFORE_FRAME.split(value)))
         # A URL attribute has been redacted with its own route, and not with one that it resembles.
         if "/" in value and name not in URL_ATTRIBUTES:
             return self.message(value)

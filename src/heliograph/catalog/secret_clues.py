@@ -27,8 +27,7 @@ _WORD: Final = r"a-zA-Z0-9_.\w-"
 _REVERSED_NAME: Final = lazy_pattern(
     rf""":[ \t]*+([\\"'`\])]++[ {_WORD}]{{1,128}}+|[{_WORD}]{{1,128}}+)"""
 )
-# `("name",`, reversed.
-_REVERSED_PAIR: Final = lazy_pattern(rf""",(["'][{_WORD}]++)["']b?[(\[]""")
+_PAIR: Final = lazy_pattern(rf"""\(b?["']([{_WORD}]++)["'],""")
 _LONG_OPTION: Final = lazy_pattern(r"--[\w-]++")
 _SQL_PASSWORD: Final = re.compile(rb"password ++'")
 _PARAMETER: Final = re.compile(rb'&[^&=\s"]*+=')
@@ -48,8 +47,8 @@ def fold(text: str) -> bytes:
 def find_names(text: str) -> set[str]:
     """Return the names that a value may follow, as in `name=x` and `("name", "x")`."""
     reversed_text = text[::-1].replace("=", ":")
-    matches = {*_REVERSED_NAME.findall(reversed_text), *_REVERSED_PAIR.findall(reversed_text)}
-    return set().union(*map(_names_in, matches))
+    names = {*_PAIR.findall(text.replace("[", "("))}
+    return names.union(*map(_names_in, {*_REVERSED_NAME.findall(reversed_text)}))
 
 
 @lru_cache(4096)
