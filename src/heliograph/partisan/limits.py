@@ -48,7 +48,9 @@ def check_seconds(name: str, value: object) -> float:
         return inf
     if isinstance(value, (float, Real)) and not isnan(value):  # `Real` alone is slow
         return float(value)
-    raise ValueError(f"{name} is {value!r}; it must be a number of seconds, or None for no limit")
+    raise ValueError(
+        f"{name} is {value!r}; it must be a number of seconds, or math.inf for no limit"
+    )
 
 
 @dataclass(frozen=True, slots=True)

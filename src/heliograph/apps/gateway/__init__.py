@@ -17,11 +17,8 @@ with Extra("gateway", "heliograph.apps.gateway"):
         Cluster,
         DeviceConfig,
         GatewayConfig,
-        Group,
     )
     from heliograph.apps.gateway.config.settings import DEFAULT, format_reference
-    from heliograph.apps.gateway.config_warnings import doubled
-    from heliograph.apps.gateway.device_assignment import weight
     from heliograph.apps.gateway.export_settings import check_export
     from heliograph.apps.gateway.gateway import Gateway
 
@@ -31,10 +28,7 @@ __all__ = [
     "DeviceConfig",
     "Gateway",
     "GatewayConfig",
-    "Group",
     "check_export",
-    "doubled",
     "format_reference",
     "load",
-    "weight",
 ]
