@@ -133,6 +133,7 @@ def _scrape(file: TextIO) -> Iterator[None]:
     request = {
         "REQUEST_METHOD": "GET",
         "PATH_INFO": "/metrics",
+        "HTTP_AUTHORIZATION": "Bearer invented-page-token",
         "HTTP_ACCEPT": "application/openmetrics-text",  # includes exemplars
         "wsgi.input": io.BytesIO(),
     }

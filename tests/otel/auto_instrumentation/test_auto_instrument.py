@@ -645,10 +645,11 @@ _logs.get_logger("library").emit(event_name="retried", attributes=attributes)
 
 
 @pytest.mark.thorough
-def test_password_is_redacted_after_the_sdk_has_truncated_its_url(collector) -> None:
+def test_password_is_redacted_although_the_sdk_truncates_its_url(collector) -> None:
     limit = str(len("https://ada:hunter2"))
     run_script(TRUNCATED_BY_THE_SDK, export_to=collector, OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT=limit)
 
     span = collector.span("GET")
-    for item in (span, *span.events, collector.log("retried")):
-        assert item.attributes == {"url.full": "https://***"}
+    for item in (span, *span.events):
+        assert item.attributes == {"url.full": "https://***@shop.ex"}
+    assert collector.log("retried").attributes == {"url.full": "https://***"}
