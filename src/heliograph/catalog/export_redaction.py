@@ -24,6 +24,7 @@ from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog.exported import EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE, TRUNCATED
 from heliograph.catalog.redaction import (
     HTTP_ROUTE,
+    MAX_CACHED_TEXT_LENGTH,
     REDACTED,
     URL_ATTRIBUTES,
     ValueRedactor,
@@ -139,7 +140,8 @@ class Redactor:
             return value if type(value) in _NUMBER_TYPES else self._value(value)
         if name in _STATEMENTS:
             return self.values.code(value)
-        if name == EXCEPTION_STACKTRACE:  # unlike a whole stack trace, its frames are often cached
+        if name == EXCEPTION_STACKTRACE and len(value) > MAX_CACHED_TEXT_LENGTH:
+            # Its frames are short enough to be cached, and they repeat.
             return "\n".join(map(self.message, _BEFORE_FRAME.split(value)))
         # A URL attribute has been redacted with its own route, and not with one that it resembles.
         if "/" in value and name not in URL_ATTRIBUTES:
