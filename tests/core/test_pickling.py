@@ -264,7 +264,11 @@ def test_each_part_of_the_policy_is_sent_unless_it_is_local():
         "context_attributes": {"c": ["url.full"]},
         "expected": {"model.fit": ["KeyError"]},
     }
-    assert vars(Policy()).keys() - declarations.keys() == {"unreadable", "locations"}
+    assert vars(Policy()).keys() - declarations.keys() == {
+        "unreadable",
+        "locations",
+        "explicit_catalogs",
+    }
     heliograph.declare_policy(declarations)
     sent = record.policy
 
