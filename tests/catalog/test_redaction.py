@@ -245,6 +245,10 @@ TEXTS_WITH_SECRETS = [
     ("/a?authorization=***&page=2 token=x", "/a?authorization=***&page=2 token=***"),
     ("password:1234 user/password:hunter", "password:*** user/password:***"),
     ("token: 12345 n=1", "token: *** n=1"),
+    ("api_key:12345 at token:80", "api_key:*** at token:***"),
+    ('{"pwd":123}\n{"n":1}', '{"pwd":"***"}\n{"n":1}'),
+    ("DELETE FROM cache failed: token=x", "DELETE FROM cache failed: token=***"),
+    ("settings: password = my.secret", "settings: password = ***"),
     ("password=nullable", "password=***"),
     # An escaped line break starts a word.
     (r"got 'a\nBearer a1b2c3d4'", r"got 'a\nBearer ***'"),
@@ -332,6 +336,8 @@ def test_quick_tests_skip_nothing_that_the_patterns_would_redact(monkeypatch):
         "tokenize.TokenError: ('EOF in multi-line statement', (2, 0))",
         "JWTError: expired",
         "GET http://auth:8080/health failed",
+        "GET http://token:8080/health failed",
+        "with a as (select 1 from b where token = c.token and pwd = $1::TEXT)",
         "POST /v1/token:refresh?n=1",
         "see token.py:12, and has_token=False, password=None",
         "GET /search?q=rye%20bread%3A%20100%25",
@@ -367,8 +373,23 @@ def test_code_only_loses_its_literals(code, expected):
     redactor = ValueRedactor(frozenset({"email"}))
     stack_trace = '  | File "app.py", line 3, in main\n  |   {}\n  | OSError: token={}'
 
-    assert redactor.code(code) == expected
+    assert redactor.statement(code) == expected
     assert redactor.text(stack_trace.format(code, "x")) == stack_trace.format(expected, "***")
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("statement", "expected"),
+    [
+        ("password = E'x' OR token = N'y'", "password = *** OR token = ***"),
+        ("SET password = crypt('x', salt), n = 'a'", "SET password = crypt(***, salt), n = 'a'"),
+        ("SET token = lower(b.token), n = 'a'", "SET token = lower(b.token), n = 'a'"),
+        ("SELECT 1 /* password=x */ FROM a", "SELECT 1 /* password=*** */ FROM a"),
+        ("find {'token': ['x', 'y'], 'n': 'a'}", "find {'token': [***, ***], 'n': 'a'}"),
+    ],
+)
+def test_statement_loses_the_literals_of_calls_and_the_secrets_of_comments(statement, expected):
+    assert ValueRedactor().statement(statement) == expected
 
 
 @pytest.mark.security
@@ -485,6 +506,7 @@ REPEATED_UNITS = r"""
         "insert into a (",
         "insert into a (pwd) values '",
         "\n[SQL: token=a ",
+        "\n[SQL: token=a(/*",
         '\n  File "token=a',
         "%3Dtoken",
         "token:1",

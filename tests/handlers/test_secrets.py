@@ -3,8 +3,10 @@
 
 import io
 import logging
+from collections import OrderedDict
 from contextlib import closing, suppress
 from dataclasses import dataclass
+from enum import StrEnum
 
 import pytest
 
@@ -32,6 +34,10 @@ fields:
 spans:
   mill.order: {brief: An order, metadata: ["email?", "details?", "session_id?"]}
 """
+
+
+class Key(StrEnum):
+    PASSWORD = "password"
 
 
 @dataclass
@@ -75,8 +81,10 @@ def read_output(request, telemetry, tmp_path):
         {"result": Error(ConnectionError(URL))},
         {"error": FileNotFoundError(2, "No such file", URL)},
         {"customer": Customer(EMAIL, "control")},
+        {"body": f"pwd={SECRET}".encode(), "user": "control"},
+        {Key.PASSWORD: SECRET, "user": "control"},
     ],
-    ids=range(9),
+    ids=range(11),
 )
 @pytest.mark.parametrize("is_bound", [False, True])
 def test_undeclared_values_are_redacted(fields, is_bound, telemetry, read_output):
@@ -127,6 +135,13 @@ def test_declared_fields_only_lose_url_passwords_and_sensitive_keys(telemetry, r
         assert text in output
 
 
+def test_object_in_a_declared_field_is_redacted(telemetry, read_output):
+    with telemetry.span("mill.order", {"session_id": Customer("", f"control pwd={SECRET}")}):
+        pass
+
+    assert "control pwd=***" in read_output()
+
+
 def test_switch_keeps_sensitive_values_masked(monkeypatch, telemetry, read_output):
     monkeypatch.setenv("HELIOGRAPH_REDACT_SECRETS", "false")
 
@@ -151,12 +166,15 @@ def test_log_line_keeps_a_harmless_exception_and_redacts_another_traceback(caplo
 
 def test_bound_secrets_are_masked_in_the_applications_log_lines():
     customer = Customer(EMAIL, "Leeds")
-    with heliograph.bind(api_key=SECRET, hosts=[URL], ports=[5432], customer=customer):
+    others = {"body": URL.encode(), "options": OrderedDict(pwd=SECRET)}
+    with heliograph.bind(api_key=SECRET, hosts=[URL], ports=[5432], customer=customer, **others):
         fields = add_context(None, "info", {})
 
     assert fields == {
         "api_key": "***",
         "hosts": ["postgresql://***@db/control"],
         "ports": [5432],
+        "body": "postgresql://***@db/control",
+        "options": {"pwd": "***"},
         "customer": customer,
     }

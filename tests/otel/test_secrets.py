@@ -7,10 +7,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 import pytest
+from opentelemetry import trace
 
 import heliograph
 from heliograph import Error
 from heliograph.catalog.bound_redaction import current_redactor
+from heliograph.catalog.export_redaction import observations
 from tests.support.exporting import exporting, run_script
 from tests.support.scripted_collector import serve_otlp_http
 
@@ -94,7 +96,8 @@ with heliograph.bind(api_key=secret, database=url, peer=[b"control01", url.encod
         order.metadata["result"] = heliograph.Error({"control08": 1, "token": secret})
     with heliograph.span("mill.order", {}):
         trace.get_current_span().set_status(trace.StatusCode.ERROR, f"control09 {url}")
-heliograph.execute("mill.ground", {}, {"details": ValueError(f"control10 {url}")})
+heliograph.execute("mail.sent", {}, {"order": f"Order(email='{secret}', note='control11')"})
+heliograph.execute("mill.ground", {}, {"details": [ValueError(f"control10 pwd={secret}")]})
 """
 LIBRARIES = """
 with tracer.start_span("call", attributes={"pwd": secret, "dsn": url + "/control01"}) as span:
@@ -149,7 +152,7 @@ def assert_only_controls(exported, count):
 @pytest.mark.security
 @pytest.mark.parametrize("setup", [CONFIGURE, INSTRUMENT], ids=["configure", "instrument"])
 def test_events_export_no_secrets(setup, exported_bytes):
-    assert_only_controls(exported_bytes(setup + PRELUDE + EVENTS), 10)
+    assert_only_controls(exported_bytes(setup + PRELUDE + EVENTS), 11)
 
 
 @pytest.mark.security
@@ -159,7 +162,7 @@ def test_libraries_and_log_records_export_no_secrets(setup, exported_bytes):
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize(("script", "count"), [(EVENTS, 10), (LIBRARIES, 12)], ids=[1, 2])
+@pytest.mark.parametrize(("script", "count"), [(EVENTS, 11), (LIBRARIES, 12)], ids=[1, 2])
 def test_applications_processors_receive_no_secrets(script, count, exported_bytes):
     assert_only_controls(exported_bytes(SECOND_BACKEND + PRELUDE + script), count)
 
@@ -276,6 +279,8 @@ def test_exception_is_redacted_before_it_is_truncated(length, collector):
         ("traceloop.association.properties.session_id", "visit-19"),
         ("aws.secretsmanager.secret.arn", "arn:aws:secretsmanager:eu-west-1:111122223333:secret:a"),
         ("gen_ai.usage.input_tokens", 412),
+        ("rpc.method", "auth:login"),
+        ("token.port", 8443),
         ("http.host", "token-service:8443"),
         ("http.route", "/reset/{token}?key={key}"),
         ("url.full", "http://auth:8080/v1/token:refresh"),
@@ -294,10 +299,20 @@ def test_masked_attribute_is_logged_once_without_its_value(name, caplog):
     assert redactor.attribute(name, SECRET) == "***"
     assert redactor.attribute(name, (SECRET, SECRET)) == ("***",)
 
+    observations.report()
+
     [record] = caplog.records
     assert record.levelno == logging.WARNING
     assert name in record.getMessage()
     assert SECRET not in record.getMessage()
+
+
+def test_export_logs_the_names_that_it_has_masked(collector, caplog):
+    with exporting(collector, MILL) as app, app.telemetry.span("mill.order", {}):
+        trace.get_current_span().set_attribute("user.password", SECRET)
+
+    assert collector.span("mill.order").attributes == {"user.password": "***"}
+    assert "user.password is masked" in caplog.text
 
 
 def test_value_that_cannot_be_read_is_masked_without_raising():
@@ -309,6 +324,8 @@ def test_value_that_cannot_be_read_is_masked_without_raising():
 
 def test_number_of_logged_names_is_limited(caplog):
     masked = current_redactor().attributes({f"token_{number}": "x" for number in range(300)})
+
+    observations.report()
 
     assert set(masked.values()) == {"***"}
     assert len(caplog.records) == 100

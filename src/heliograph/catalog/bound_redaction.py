@@ -21,7 +21,7 @@ from typing import Any, Final, TypeAlias
 from heliograph._core.declared_catalogs import bridges
 from heliograph._core.policy import Policy, record
 from heliograph._core.values import EMPTY, Error, Ok
-from heliograph.catalog.export_redaction import Redactor
+from heliograph.catalog.export_redaction import Redactor, observations
 from heliograph.catalog.exported import sensitive_keys
 from heliograph.catalog.model import Document, FieldSpec
 from heliograph.catalog.redaction import (
@@ -35,7 +35,7 @@ from heliograph.catalog.redaction import (
 _Fields: TypeAlias = Mapping[str, Any]
 
 _URL_AND_ROUTE_ATTRIBUTES: Final = URL_ATTRIBUTES | {HTTP_ROUTE}
-_TEXT_AND_CONTAINER_TYPES: Final = frozenset({str, dict, list, tuple})
+_TEXT_AND_CONTAINER_TYPES: Final = (str, bytes, dict, list, tuple, set)
 
 
 class BoundRules:
@@ -155,6 +155,7 @@ class BoundRules:
                 for name in fields
             }
             self._last_masked = (fields, masked)
+            observations.report()
         return masked
 
     def _redact_field(self, name: str, value: object) -> object:
@@ -163,7 +164,7 @@ class BoundRules:
             return value
         if self.redactor.masks(name, value):
             return REDACTED
-        if type(value) not in _TEXT_AND_CONTAINER_TYPES:
+        if not issubclass(type(value), _TEXT_AND_CONTAINER_TYPES):
             return value
         simplified = value if type(value) is str else self.redactor.values.simplify(value)
         redacted = self.redactor.message(simplified)

@@ -13,7 +13,9 @@ from __future__ import annotations
 
 import logging
 import os
+from collections import deque
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any, Final
 
 from heliograph._core.policy import Policy
@@ -40,9 +42,21 @@ _log: Final = logging.getLogger("heliograph")
 _STATEMENTS: Final = frozenset({"db.statement", "db.query.text"})
 # These quote arbitrary values, even if a catalog declares them.
 _MESSAGES: Final = _STATEMENTS | {EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE}
-# Backends group by these identifiers, whose names only resemble a secret's.
+# Backends group by these, and a value such as `auth:login` only resembles a secret.
+_OPERATION_NAMES: Final = frozenset(
+    {
+        HTTP_ROUTE,
+        "celery.task_name",
+        "code.function",
+        "code.function.name",
+        "faas.name",
+        "messaging.destination.name",
+        "rpc.method",
+    }
+)
+# They also group by these identifiers, whose names only resemble a secret's.
 _IDENTIFIER: Final = lazy_pattern(
-    r"(?!.*\.(?:header|metadata|parameter)\.)(?:.*\.)?(?:session\.id|secret\.arn|\w+\.session_id)"
+    r"(?!.*\.(?:header|metadata|parameter)\.)(?:.*\.)?(?:session\.id|secret\.arn|\w+\.(?:session_id|port))"
 )
 _BEFORE_FRAME: Final = lazy_pattern(r'\n(?=  File ")')
 _NUMBER_TYPES: Final = frozenset({int, float, bool})
@@ -62,19 +76,26 @@ class Observations:
     def __init__(self) -> None:
         self.routes: SecretRoutes = SecretRoutes()
         self.harmless_names: set[str] = set()
-        self._logged_names: set[str] = set()
+        self._masked_names: set[str] = set()
+        self._unreported: deque[str] = deque()
 
-    def log_masked(self, name: str) -> None:
-        """Log that a value was masked because of its name, unless that has been logged before."""
+    def note_masked(self, name: str) -> None:
+        """Record that a value was masked because of its name."""
         shown = shorten(name, _MAX_LOGGED_NAME_LENGTH)
-        if shown in self._logged_names or len(self._logged_names) >= _MAX_LOGGED_NAMES:
-            return
-        self._logged_names.add(shown)  # first, because the log record is redacted too
-        _log.warning(
-            "The value of %s is masked, because its name suggests a secret. If it is harmless, "
-            "rename it, declare it in a catalog, or set HELIOGRAPH_REDACT_SECRETS=false.",
-            single_line(redact_text(shown)),
-        )
+        if shown not in self._masked_names and len(self._masked_names) < _MAX_LOGGED_NAMES:
+            self._masked_names.add(shown)
+            self._unreported.append(shown)
+
+    def report(self) -> None:
+        """Log the new masked names. That can block, so the export only does it after delivery."""
+        while self._unreported:
+            with suppress(IndexError):  # another thread has taken the last name
+                _log.warning(
+                    "The value of %s is masked, because its name suggests a secret. If it is "
+                    "harmless, rename it, declare it in a catalog, or set "
+                    "HELIOGRAPH_REDACT_SECRETS to false.",
+                    single_line(redact_text(self._unreported.popleft())),
+                )
 
 
 observations: Final = Observations()
@@ -99,13 +120,13 @@ class Redactor:
 
     @cached_property
     def exempt(self) -> frozenset[str]:
-        """The attributes that are never changed: the declared ones, and the route."""
+        """The attributes that are never changed: the declared ones, and operations' names."""
         policy = self._policy
         events = [*policy.metadata_attributes.values(), *policy.measurement_attributes.values()]
         declared = {name for attributes in events for name in attributes.values()}
         declared.update(*policy.context_attributes.values())
         # Instrumentations set URL attributes too, which a built-in catalog may declare.
-        return frozenset(declared - _MESSAGES - URL_ATTRIBUTES) | {HTTP_ROUTE, TRUNCATED}
+        return frozenset(declared - _MESSAGES - URL_ATTRIBUTES) | _OPERATION_NAMES | {TRUNCATED}
 
     def message(self, message: Any) -> Any:
         """Redact a log record's body, a status, or the text of an exception."""
@@ -124,10 +145,10 @@ class Redactor:
         return value is not None and is_secret_field(name, value)
 
     def masks(self, name: str, value: object) -> bool:
-        """Return `hides`, and log the name if its value is about to be masked."""
+        """Return `hides`, and note the name if its value is about to be masked."""
         is_hidden = self.hides(name, value)
         if is_hidden and not (type(value) is str and value == REDACTED):
-            observations.log_masked(name)
+            observations.note_masked(name)
         return is_hidden
 
     def attribute(self, name: str, value: Any) -> Any:
@@ -139,7 +160,7 @@ class Redactor:
         if type(value) is not str:
             return value if type(value) in _NUMBER_TYPES else self._value(value)
         if name in _STATEMENTS:
-            return self.values.code(value)
+            return self.values.statement(value)
         if name == EXCEPTION_STACKTRACE and len(value) > MAX_CACHED_TEXT_LENGTH:
             # Its frames are short enough to be cached, and they repeat.
             return "\n".join(map(self.message, _BEFORE_FRAME.split(value)))

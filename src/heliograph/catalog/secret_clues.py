@@ -37,7 +37,7 @@ _LONG_SEGMENT: Final = lazy_pattern(r"/[\w.:=+~$%-]{20}")
 
 
 def fold(text: str) -> bytes:
-    """Return a lowercase copy of a text, in which `&` stands for each delimiter of parameters.
+    """Return a lowercase copy of a string, with `&` in place of each delimiter of parameters.
 
     Bytes are much faster to convert and search than a string with a character beyond Latin-1.
     """

@@ -19,13 +19,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 from functools import partial
-from typing import Final
+from typing import Final, Literal, TypeAlias
 from urllib.parse import quote, unquote
 
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog import secret_clues as clues
 from heliograph.catalog import url_redaction as urls
 from heliograph.catalog.url_redaction import REDACTED, is_secret
+
+Syntax: TypeAlias = Literal["text", "python", "sql"]
+"""In Python and SQL, the value after a name is only masked if it is a literal."""
 
 # The possessive quantifiers `*+` and `++` never backtrack. Only single characters get them, because
 # they are buggy on groups in early Python 3.11.
@@ -47,7 +50,8 @@ _TRIPLE_QUOTED: Final = r"""[bru]?(?P<quotes>"{3}|'{3})(?s:.*?)(?:(?P=quotes)|\Z
 # The `str = ` of `password: str = 'x'`.
 _ANNOTATION: Final = r"\w++ = "
 _ASSIGNED_VALUE: Final = lazy_pattern(
-    rf"(?:{_ANNOTATION})?(?:{_TRIPLE_QUOTED}|{_QUOTED})"
+    r'(?:(?<=":)|(?<=": ))\d++(?=})'  # a number that ends a JSON object
+    rf"|(?:{_ANNOTATION})?(?:{_TRIPLE_QUOTED}|{_QUOTED})"
     rf"|(?:{_AUTH_SCHEME})?(?:{_BRACKETED})?(?:{_UNQUOTED})?"
 )
 # A cookie header or a digest consists of several values, so it extends to the end of the line.
@@ -58,7 +62,12 @@ _HEADER_VALUE: Final = lazy_pattern(
     r"|\*++(?![^\s&])|[^\r\n]*"
 )
 # `?`, `%s`, `%(name)s`, `$1` or `:name`, which stand in for the secret.
-_SQL_PLACEHOLDER: Final = lazy_pattern(r"(?:\?|%s|%\(\w++\)s|\$\d++|:[a-z_]\w*+)(?![^\s,)])")
+_SQL_PLACEHOLDER: Final = lazy_pattern(
+    r"(?:\?|%s|%\(\w++\)s|\$\d++|:[a-z_]\w*+)(?:::\w++)?(?![^\s,)])"
+)
+# Two columns that are compared or assigned, in a message that quotes SQL.
+_SQL_KEYWORD: Final = lazy_pattern(r"(?i)(?<=\bwhere )|(?<=\b(?:and|set) )|(?<=\bo[nr] )")
+_SQL_COLUMNS: Final = lazy_pattern(r"[\w.]++ = [A-Za-z_]\w*+\.[A-Za-z_]\w*+(?![^\s,;)])")
 # These only show whether there is a secret.
 _FLAG: Final = lazy_pattern(r"(?:[Tt]rue|[Ff]alse|None|null|NULL)(?=[,;]?(?:\s|\Z)|[)\]}]|,\")")
 # `auth:8080`, a file's line, or the custom method in `/v1/token:refresh`.
@@ -66,11 +75,16 @@ _PORT: Final = lazy_pattern(r"[\w.-]++:\d{1,5}+(?![^\s/:,)'\"])")
 _CUSTOM_METHOD: Final = lazy_pattern(r"(?<=/)[\w.-]++:[a-z][A-Za-z]*+(?![^\s?'\"])")
 _AWS_SECRET_NAME: Final = lazy_pattern(r"(?<=:\d{12}:)secret:")  # the end of an ARN
 # The values of these names can look like a port or a method.
-_SHORT_SECRET_NAME: Final = lazy_pattern(r"(?i)(?:pass(?:word|wd|code)?|pwd|otp|cv[cv])$")
+_PASSWORD_NAME: Final = lazy_pattern(r"(?i)(?:pass(?:word|wd|code)?|pwd|otp|cv[cv])$")
+# Outside a URL, these are more likely to name a numeric secret than a host.
+_KEY_NAME: Final = lazy_pattern(r"(?i)(?:key|secret|token)$")
 # In SQL or Python, a string or a number, unlike a placeholder, an expression or `"table"."column"`.
 _LITERAL: Final = lazy_pattern(
-    rf"""(?!"\w++"\.")(?:{_ANNOTATION})?(?:{_TRIPLE_QUOTED}|(?:{_QUOTED})+|\d{{3,}}+\b)"""
+    rf"""(?!"\w++"\.")(?:{_ANNOTATION})?(?:{_TRIPLE_QUOTED}|[ENXenx]?(?:{_QUOTED})+|\d{{3,}}+\b)"""
 )
+# In a statement, a call such as `crypt('x')` or a document such as `{"$eq": "x"}`.
+_SQL_BRACKETS: Final = lazy_pattern(_BRACKETED)
+_SQL_COMMENT: Final = lazy_pattern(r"(/\*(?!\*\*))((?:[^*]|\*(?!/))*)()")  # but not `://***`
 # A string literal's opening quote, content and closing quote.
 _STRING_LITERAL: Final = lazy_pattern(r"""(["'])((?:(?!\1)[^\\]|\\.)*)(\1?)""")
 # The start of an error's text, as in `jwt.ExpiredSignatureError: Signature has expired`.
@@ -177,23 +191,26 @@ _PATH_OR_ADDRESS: Final = lazy_pattern(r"[a-zA-Z0-9_./@+-]++")
 
 _MAX_NAME_LENGTH: Final = 128
 _MAX_RESCAN_LENGTH: Final = 128
+_MAX_CALL_LENGTH: Final = 1024  # each name in a statement may start a scan of this length
 
 
-def redact_secrets(original: str, *, is_code: bool = False, decodings: int = 0) -> str:
-    """Redact a text. It only loses its color codes if it contains a secret.
+def redact_secrets(original: str, syntax: Syntax = "text", *, decodings: int = 0) -> str:
+    """Redact a string. It only loses its color codes if it contains a secret.
 
     Args:
-        original: The text.
-        is_code: Whether it is SQL or Python, in which a name's value must be a literal.
+        original: The string.
+        syntax: Its language.
         decodings: How often the text has already been percent-decoded.
     """
     uncolored = strip_colors(original)
     text = uncolored
-    if is_code:
-        text = _STRING_LITERAL.sub(_redact_inside_literal, text)
+    if syntax != "text":
+        text = _STRING_LITERAL.sub(_redact_content, text)
+    if syntax == "sql":
+        text = _SQL_COMMENT.sub(_redact_content, text)
     # Each rule in this block needs a delimiter, such as a colon, which a path or an address lacks.
     if not _PATH_OR_ADDRESS.fullmatch(text):
-        text = _redact_delimited(text, is_code=is_code)
+        text = _redact_delimited(text, syntax)
     if clues.may_have_one_time_link(text):
         text = urls.redact_one_time_links(text)
     if "eyJ" in text:
@@ -205,12 +222,12 @@ def redact_secrets(original: str, *, is_code: bool = False, decodings: int = 0) 
     return original if text == uncolored else text
 
 
-def mask_printed_keys(text: str, keys: frozenset[str], *, is_code: bool = False) -> str:
+def mask_printed_keys(text: str, keys: frozenset[str], syntax: Syntax) -> str:
     """Mask the value in `key=x` and `"key": x`, but not in prose such as `Unknown key: x`."""
     uncolored = strip_colors(text)
     if not any(map(uncolored.__contains__, keys)) or keys.isdisjoint(clues.find_names(uncolored)):
         return text
-    ranges = [*_find_printed_values(uncolored, keys, is_code=is_code)]
+    ranges = [*_find_printed_values(uncolored, keys, syntax)]
     return _redact_ranges(uncolored, ranges) if ranges else text
 
 
@@ -242,9 +259,9 @@ def _may_have_prefixed_key(text: str) -> bool:
     return bool(_KEY_AFTER_HYPHEN.search(text) or _KEY_AFTER_UNDERSCORE.search(text))
 
 
-def _redact_inside_literal(literal: re.Match[str]) -> str:
-    opening_quote, content, closing_quote = literal.groups()
-    return f"{opening_quote}{redact_secrets(content)}{closing_quote}"
+def _redact_content(literal_or_comment: re.Match[str]) -> str:
+    opening, content, closing = literal_or_comment.groups()
+    return f"{opening}{redact_secrets(content)}{closing}"
 
 
 def _redact_encoded(decodings: int, part: re.Match[str]) -> str:
@@ -257,7 +274,7 @@ def _redact_encoded(decodings: int, part: re.Match[str]) -> str:
     return quote(redacted, safe=REDACTED + unencoded_characters, errors="backslashreplace")
 
 
-def _redact_delimited(text: str, *, is_code: bool) -> str:
+def _redact_delimited(text: str, syntax: Syntax) -> str:
     folded = clues.fold(text)
     if "-----BEGIN" in text:
         text = _PRIVATE_KEY.sub(rf"\1{REDACTED}", text)
@@ -267,7 +284,7 @@ def _redact_delimited(text: str, *, is_code: bool) -> str:
     if b"bearer " in folded or b"basic " in folded:
         ranges += [match.span(1) for match in _AUTH_CREDENTIALS.finditer(text)]
     if clues.may_name_a_secret(text, folded):
-        ranges += _find_secret_values(text, is_code=is_code)
+        ranges += _find_secret_values(text, syntax)
     if ranges:
         text = _redact_ranges(text, ranges)
     if clues.may_have_parameter(folded):
@@ -297,7 +314,7 @@ def _redact_inserted_strings(statement: re.Match[str]) -> str:
     return statement[0]
 
 
-def _find_secret_values(text: str, *, is_code: bool) -> Iterator[tuple[int, int]]:
+def _find_secret_values(text: str, syntax: Syntax) -> Iterator[tuple[int, int]]:
     """Yield the start and end of the value after each secret name.
 
     Values can overlap: in `auth: password='a b'`, the first one ends in the middle of the second.
@@ -312,9 +329,20 @@ def _find_secret_values(text: str, *, is_code: bool) -> Iterator[tuple[int, int]
         if not (is_secret(name) or is_secret(last_word)) or _has_harmless_value(match, name):
             continue
         pattern = _HEADER_VALUE if name.lower().endswith(_HEADER_NAMES) else _ASSIGNED_VALUE
-        if (value := (_LITERAL if is_code else pattern).match(text, start)) and value[0]:
+        for value in _match_value(text, start, pattern, syntax):
             furthest_end = max(furthest_end, value.end())
             yield value.span()
+
+
+def _match_value(
+    text: str, start: int, pattern: re.Pattern[str], syntax: Syntax
+) -> list[re.Match[str]]:
+    """Return the parts of a name's value to mask: all that `pattern` matches, or its literals."""
+    if (value := (pattern if syntax == "text" else _LITERAL).match(text, start)) and value[0]:
+        return [value]
+    if syntax == "sql" and (brackets := _SQL_BRACKETS.match(text, start, start + _MAX_CALL_LENGTH)):
+        return [*_STRING_LITERAL.finditer(text, start, brackets.end())]
+    return []
 
 
 def _has_harmless_value(match: re.Match[str], name: str) -> bool:
@@ -324,14 +352,17 @@ def _has_harmless_value(match: re.Match[str], name: str) -> bool:
         return True
     if _AWS_SECRET_NAME.match(text, match.start()):
         return True
+    if _SQL_KEYWORD.match(text, match.start()) and _SQL_COLUMNS.match(text, match.start()):
+        return True
     if _PORT.match(text, match.start()) or _CUSTOM_METHOD.match(text, match.start()):
-        return not _SHORT_SECRET_NAME.search(name)
+        is_in_url = text.endswith(("/", "@"), 0, match.start())
+        return not _PASSWORD_NAME.search(name) and (is_in_url or not _KEY_NAME.search(name))
     is_error = _EXCEPTION_LABEL.fullmatch(match[0].rpartition(".")[2][-_MAX_NAME_LENGTH:])
     return is_error is not None and not _LONE_IDENTIFIER.match(text, start)
 
 
 def _find_printed_values(
-    text: str, keys: frozenset[str], *, is_code: bool
+    text: str, keys: frozenset[str], syntax: Syntax
 ) -> Iterator[tuple[int, int]]:
     """Yield the start and end of the value of each field that has one of the keys."""
     end = 0
@@ -342,13 +373,13 @@ def _find_printed_values(
         if start < end or key not in keys or is_prose or _SQL_PLACEHOLDER.match(text, start):
             continue
         pattern = _PRINTED_VALUE if _CONTAINER_START.match(text, start) else _ASSIGNED_VALUE
-        if (value := (_LITERAL if is_code else pattern).match(text, start)) and value[0]:
+        for value in _match_value(text, start, pattern, syntax):
             end = value.end()
             yield value.span()
 
 
 def _redact_ranges(text: str, ranges: Iterable[tuple[int, int]]) -> str:
-    """Replace each range of a text with `REDACTED`, merging those that overlap or touch."""
+    """Replace each range of a string with `REDACTED`, merging those that overlap or touch."""
     parts: list[str] = []
     consumed = 0
     for start, end in sorted(ranges):

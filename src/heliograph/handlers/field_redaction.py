@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
+from enum import Enum
 from functools import partial
 from traceback import StackSummary, format_exception
 from typing import Any, Final
@@ -16,13 +17,15 @@ from typing import Any, Final
 from heliograph import Error
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.catalog.bound_redaction import BoundRedactor
+from heliograph.catalog.export_redaction import observations
 from heliograph.catalog.exported import REPORTS
 from heliograph.catalog.redaction import REDACTED, SCAN_MARGIN, redact_declared
 from heliograph.catalog.sensitive_values import find_exceptions, remember_values, sensitive_texts
 from heliograph.catalog.text_masking import mask_texts
-from heliograph.plain import WIDE, Plain
+from heliograph.plain import STRINGIFIED_TYPES, WIDE, Plain
 
 _SCALAR_TYPES: Final = frozenset({str, int, float, bool, type(None)})
+_TEXT_TYPES: Final = (str, bytes, Enum, *STRINGIFIED_TYPES)
 _STANDARD_KEYS: Final = frozenset({SPAN_CONTEXT, "duration", "monotonic_time", "system_time"})
 _MAX_SCANNED_LENGTH: Final = WIDE.text + SCAN_MARGIN
 
@@ -83,7 +86,8 @@ class FieldRedactor:
             if key in _STANDARD_KEYS or key in hidden:
                 continue
             is_declared = key in declared or rules.is_declared(key)
-            if not is_declared and type(key) is str and redactor.masks(key, value):
+            name = key if type(key) is str else str(redactor.values.simplify(key))
+            if not is_declared and redactor.masks(name, value):
                 redacted[key] = REDACTED
             elif type(value) is str:
                 head = value[:_MAX_SCANNED_LENGTH]
@@ -93,12 +97,13 @@ class FieldRedactor:
             elif type(value) not in _SCALAR_TYPES and type(value) is not StackSummary:
                 simplified = redactor.values.simplify(value, messages=messages)
                 masked = _map_strings(simplified, partial(mask_texts, sensitive=quoted))
-                if is_declared and not _has_failure(value):
+                if is_declared and _is_data(value, simplified):
                     masked = _map_strings(redactor.declared_values.value(masked), redact_declared)
                 else:
                     masked = _map_strings(redactor.values.value(masked), redactor.message)
                 if masked != simplified:
                     redacted[key] = masked
+        observations.report()
         return redacted
 
     def redacted_traceback(self, exception: BaseException) -> str | None:
@@ -109,9 +114,11 @@ class FieldRedactor:
         return None if redacted == text else redacted
 
 
-def _has_failure(value: object) -> bool:
-    """Return whether a value is or contains an error, whose text no catalog can vouch for."""
-    return type(value) is Error or any(True for _ in find_exceptions([value]))
+def _is_data(value: object, simplified: Plain) -> bool:
+    """Return False for an error or an object's `repr`, whose text no catalog can vouch for."""
+    if isinstance(simplified, str):
+        return issubclass(type(value), _TEXT_TYPES)
+    return type(value) is not Error and not any(True for _ in find_exceptions([value]))
 
 
 def _map_strings(value: Plain, redact: Callable[[str], str]) -> Plain:
