@@ -42,7 +42,7 @@ def test_json_report_is_reproducible(run_cli: RunCli, scenario: Path) -> None:
 
     assert one.stdout == two.stdout
     report = json.loads(one.stdout)
-    assert (report["version"], report["command"]) == (1, "cluster simulate")
+    assert (report["version"], report["command"]) == (2, "cluster simulate")
     assert report["scenario"]["seed"] == 7
     assert report["rows"][0]["living"] == 30
 
