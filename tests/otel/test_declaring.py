@@ -131,6 +131,14 @@ def raise_on_line_with_secret():
     return {"password": "hush4471word"}["user"]
 
 
+def raise_with_unnamed_secret():
+    raise ValueError(SECRET)
+
+
+def raise_on_line_with_unnamed_secret():
+    return {"note": "hush4471word"}["user"]
+
+
 def cancel():
     raise asyncio.CancelledError
 
@@ -180,8 +188,10 @@ OPERATIONS = {
     "secret key in a map": changes(HIDDEN, "headers", {"a": "b"}, {"Authorization": SECRET}, "map"),
     "mapping after text": changes(HIDDEN, "reply", "fine", {"client_secret": SECRET}),
     "object after text": changes(HIDDEN, "who", "guest", Login("ann", SECRET)),
-    "exception message": Operation(HIDDEN, body=raise_with_secret),
-    "source line": Operation(HIDDEN, body=raise_on_line_with_secret),
+    "secret in an exception": Operation(HIDDEN, body=raise_with_secret),
+    "secret in a source line": Operation(HIDDEN, body=raise_on_line_with_secret),
+    "exception message": Operation(HIDDEN, body=raise_with_unnamed_secret),
+    "source line": Operation(HIDDEN, body=raise_on_line_with_unnamed_secret),
     "reason": changes(HIDDEN, "result", Ok(1), Error(SECRET), "result"),
     # Fields and metrics
     "field after None": changes(KEPT, "note", None, "sold_out"),
@@ -229,6 +239,8 @@ DIFFERENCES = {
     "secret key in a map": Difference(WRITTEN, "A map only masks the keys of sensitive fields."),
     "mapping after text": Difference(UNBRIDGED, "The module only contains the rules for URLs."),
     "object after text": Difference(UNBRIDGED, "The module only contains the rules for URLs."),
+    "secret in an exception": Difference(UNBRIDGED, "The application's SDK decides."),
+    "secret in a source line": Difference(UNBRIDGED, "The application's SDK decides."),
     "exception message": Difference(WRITTEN, "`exceptions: text` is the default."),
     "source line": Difference(ALL, "`exceptions: text` and `frames` export source lines."),
     "reason": Difference(WRITTEN, "`type: result` exports the reason unless it is sensitive."),
