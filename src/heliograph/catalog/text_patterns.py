@@ -375,7 +375,8 @@ def _find_printed_values(
         pattern = _PRINTED_VALUE if _CONTAINER_START.match(text, start) else _ASSIGNED_VALUE
         for value in _match_value(text, start, pattern, syntax):
             end = value.end()
-            yield value.span()
+            if value[0] != repr(REDACTED):  # a dictionary that was masked before it was printed
+                yield value.span()
 
 
 def _redact_ranges(text: str, ranges: Iterable[tuple[int, int]]) -> str:
