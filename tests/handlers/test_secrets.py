@@ -7,6 +7,7 @@ from collections import OrderedDict
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from enum import StrEnum
+from pathlib import Path
 
 import pytest
 
@@ -140,6 +141,17 @@ def test_object_in_a_declared_field_is_redacted(telemetry, read_output):
         pass
 
     assert "control pwd=***" in read_output()
+
+
+def test_redaction_works_once_the_installation_is_unreadable(monkeypatch, telemetry, read_output):
+    def deny(path):
+        raise PermissionError(path)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "exists", deny)  # as after a daemon has dropped its privileges
+        telemetry.execute("mail.sent", {}, {"user": "control", "password": SECRET})
+
+    assert "control" in read_output()
 
 
 def test_switch_keeps_sensitive_values_masked(monkeypatch, telemetry, read_output):
