@@ -11,24 +11,16 @@ from types import SimpleNamespace
 import pytest
 
 from heliograph import Telemetry
-from heliograph.catalog import (
-    Catalog,
-    bound_redaction,
-    load,
-    load_text,
-    secret_clues,
-    text_patterns,
-)
-from heliograph.catalog.redaction import (
-    Secrets,
+from heliograph._redaction import secret_clues, text_patterns
+from heliograph._redaction.url_redaction import is_secret, redact_url, redacted_urls
+from heliograph._redaction.values import (
     ValueRedactor,
-    is_secret,
     is_secret_field,
     redact_printed_fields,
     redact_text,
-    redacted_urls,
 )
-from heliograph.catalog.url_redaction import redact_url
+from heliograph.catalog import Catalog, bound_redaction, load, load_text
+from heliograph.catalog.redaction import Secrets
 
 SECRET_NAMES = """
     password1 new_password2 password_confirmation PGPASSWORD DB_PASS csrfmiddlewaretoken

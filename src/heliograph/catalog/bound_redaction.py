@@ -21,16 +21,11 @@ from typing import Any, Final, TypeAlias
 from heliograph._core.declared_catalogs import bridges
 from heliograph._core.policy import Policy, record
 from heliograph._core.values import EMPTY, Error, Ok
+from heliograph._redaction.url_redaction import HTTP_ROUTE, REDACTED, URL_ATTRIBUTES, redacted_urls
+from heliograph._redaction.values import mask_keys
 from heliograph.catalog.export_redaction import Redactor, observations
 from heliograph.catalog.exported import sensitive_keys
 from heliograph.catalog.model import Document, FieldSpec
-from heliograph.catalog.redaction import (
-    HTTP_ROUTE,
-    REDACTED,
-    URL_ATTRIBUTES,
-    mask_keys,
-    redacted_urls,
-)
 
 _Fields: TypeAlias = Mapping[str, Any]
 

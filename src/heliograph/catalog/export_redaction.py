@@ -19,22 +19,24 @@ from contextlib import suppress
 from typing import Any, Final
 
 from heliograph._core.policy import Policy
+from heliograph._redaction.url_redaction import (
+    HTTP_ROUTE,
+    REDACTED,
+    URL_ATTRIBUTES,
+    is_secret,
+    redacted_urls,
+)
+from heliograph._redaction.values import (
+    MAX_CACHED_TEXT_LENGTH,
+    ValueRedactor,
+    is_secret_field,
+    redact_text,
+)
 from heliograph._util.files.problems import shorten, single_line
 from heliograph._util.flags import parse_flag
 from heliograph._util.forks.properties import cached_property
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog.exported import EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE, TRUNCATED
-from heliograph.catalog.redaction import (
-    HTTP_ROUTE,
-    MAX_CACHED_TEXT_LENGTH,
-    REDACTED,
-    URL_ATTRIBUTES,
-    ValueRedactor,
-    is_secret,
-    is_secret_field,
-    redact_text,
-    redacted_urls,
-)
 from heliograph.catalog.secret_routes import SecretRoutes
 
 _log: Final = logging.getLogger("heliograph")

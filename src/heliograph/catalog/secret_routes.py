@@ -9,8 +9,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from heliograph._redaction import url_redaction as urls
 from heliograph._util.lazy_patterns import lazy_pattern
-from heliograph.catalog import url_redaction as urls
 
 _ROUTE_PLACEHOLDER: Final = lazy_pattern(urls.ROUTE_PLACEHOLDER)
 _PATH_IN_TEXT: Final = lazy_pattern(r"""/[^\s"'?]*+""")

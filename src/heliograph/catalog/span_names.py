@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Mapping
 from enum import Enum
 from typing import Any, Final
 
+from heliograph._redaction.url_redaction import redact_declared, url_of
 from heliograph.catalog.model import STANDARD_METADATA, FieldSpec, SpanSpec
-from heliograph.catalog.url_redaction import redact_declared, url_of
 
 _PLACEHOLDER: Final = re.compile(r"\{(\w+)\}")
 _TYPES: Final = frozenset({"string", "int", "bool"})

@@ -8,8 +8,8 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
+from heliograph._redaction.url_redaction import REDACTED
 from heliograph._util.lazy_patterns import lazy_pattern
-from heliograph.catalog.redaction import REDACTED
 
 _START_LENGTH: Final = 128  # characters of a string that identify a truncated copy
 _MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, only frames remain

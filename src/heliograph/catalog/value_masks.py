@@ -9,9 +9,9 @@ from contextlib import suppress
 from traceback import StackSummary
 from typing import Final, NamedTuple
 
+from heliograph._redaction.values import redact_text
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog.exported import error_type
-from heliograph.catalog.redaction import redact_text
 from heliograph.catalog.text_masking import escaped_forms
 from heliograph.plain import Limits, plain
 

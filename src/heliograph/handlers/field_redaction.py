@@ -16,10 +16,11 @@ from typing import Any, Final
 
 from heliograph import Error
 from heliograph._core.spans import SPAN_CONTEXT
+from heliograph._redaction.url_redaction import REDACTED, redact_declared
+from heliograph._redaction.values import SCAN_MARGIN
 from heliograph.catalog.bound_redaction import BoundRedactor
 from heliograph.catalog.export_redaction import observations
 from heliograph.catalog.exported import REPORTS
-from heliograph.catalog.redaction import REDACTED, SCAN_MARGIN, redact_declared
 from heliograph.catalog.sensitive_values import find_exceptions, remember_values, sensitive_texts
 from heliograph.catalog.text_masking import mask_texts
 from heliograph.plain import STRINGIFIED_TYPES, WIDE, Plain

@@ -9,9 +9,9 @@ from dataclasses import fields
 from typing import Final
 
 from heliograph._core.policy import declare_policy, record
+from heliograph._redaction.url_redaction import HTTP_ROUTE, URL_ATTRIBUTES
 from heliograph.catalog import Catalog
 from heliograph.catalog.model import Document
-from heliograph.catalog.redaction import HTTP_ROUTE, URL_ATTRIBUTES
 from heliograph.metrics import Definition, from_catalog
 
 _log: Final = logging.getLogger("heliograph.otel")

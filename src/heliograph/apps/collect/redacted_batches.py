@@ -7,9 +7,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
+from heliograph._redaction.url_redaction import REDACTED
 from heliograph.apps.collect.model import Batch, Log, Source, Value
 from heliograph.catalog.log_body import is_derived_body
-from heliograph.catalog.redaction import REDACTED, Secrets
+from heliograph.catalog.redaction import Secrets
 
 
 def redact_batch(batch: Batch, secrets: Secrets) -> Batch:

@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final, Literal, TypeAlias
 
+from heliograph._redaction.url_redaction import is_secret
 from heliograph._util.files.problems import Where, did_you_mean, listing
 from heliograph.catalog import semconv
 from heliograph.catalog.catalog import is_copy
@@ -31,7 +32,6 @@ from heliograph.catalog.checks.metric_lint import find_metric_collisions, lint_m
 from heliograph.catalog.exported import attribute_type
 from heliograph.catalog.find import builtin_folder, load_documents
 from heliograph.catalog.model import STANDARD_MEASUREMENTS, Document, EventSpec, FieldSpec, Use
-from heliograph.catalog.redaction import is_secret
 from heliograph.catalog.shared_attributes import attribute_conflicts
 from heliograph.catalog.span_names import name_template_errors
 from heliograph.catalog.units import suggest_ucum_code

@@ -12,8 +12,8 @@ from collections.abc import Container, Iterator
 from itertools import chain, count
 from typing import Final
 
+from heliograph._redaction.url_redaction import is_secret
 from heliograph.catalog.new import starter
-from heliograph.catalog.redaction import is_secret
 
 VERSION: Final = "0.1.0"
 """The version of a drafted catalog."""

@@ -10,6 +10,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+from heliograph._redaction.url_redaction import (
+    URL_ATTRIBUTES,
+    redact_declared,
+    redacted_urls,
+    url_of,
+)
 from heliograph.catalog.exported import attribute_type, otel_instrument, sensitive_keys, value_type
 from heliograph.catalog.metric_defaults import default_buckets
 from heliograph.catalog.model import (
@@ -37,7 +43,6 @@ from heliograph.catalog.outputs.standalone_runtime import (
 )
 from heliograph.catalog.span_names import naming_keys
 from heliograph.catalog.units import conversion
-from heliograph.catalog.url_redaction import URL_ATTRIBUTES, redact_declared, redacted_urls, url_of
 
 
 def build_plan(document: Document) -> ExportPlan:

@@ -14,14 +14,14 @@ from contextlib import suppress
 from copy import copy
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph.catalog.bound_redaction import current_redactor
-from heliograph.catalog.redaction import (
-    REDACTED,
+from heliograph._redaction.url_redaction import REDACTED
+from heliograph._redaction.values import (
     is_secret_field,
     redact_items,
     redact_printed_fields,
     redact_text,
 )
+from heliograph.catalog.bound_redaction import current_redactor
 from heliograph.catalog.text_masking import escaped_forms, replace_text
 from heliograph.plain import DICT_TYPES
 

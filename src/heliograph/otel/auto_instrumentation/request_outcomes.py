@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
+from heliograph._redaction.url_redaction import HTTP_ROUTE
 from heliograph.catalog.export_redaction import observations
 from heliograph.catalog.exported import EXCEPTION_MESSAGE, EXCEPTION_TYPE
 from heliograph.catalog.model import ERROR_TYPE
-from heliograph.catalog.redaction import HTTP_ROUTE
 from heliograph.otel.process.hooks import guarded
 
 if TYPE_CHECKING:

@@ -8,8 +8,8 @@ import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from heliograph._redaction.values import ValueRedactor, redact_text
 from heliograph.catalog.log_body import is_derived_body
-from heliograph.catalog.redaction import ValueRedactor, redact_text
 from heliograph.plain import Limits, Plain, pairs, plain, rendered
 from heliograph.web.panels.calls import (
     MAX_STATEMENT_LENGTH,

@@ -15,8 +15,8 @@ from functools import lru_cache
 from string import ascii_lowercase, ascii_uppercase
 from typing import Final
 
+from heliograph._redaction.url_redaction import is_secret
 from heliograph._util.lazy_patterns import lazy_pattern
-from heliograph.catalog.url_redaction import is_secret
 
 _FOLDING: Final = bytes.maketrans(
     f"{ascii_uppercase}?;#".encode(), f"{ascii_lowercase}&&&".encode()

@@ -22,10 +22,10 @@ from functools import partial
 from typing import Final, Literal, TypeAlias
 from urllib.parse import quote, unquote
 
+from heliograph._redaction import secret_clues as clues
+from heliograph._redaction import url_redaction as urls
+from heliograph._redaction.url_redaction import REDACTED, is_secret
 from heliograph._util.lazy_patterns import lazy_pattern
-from heliograph.catalog import secret_clues as clues
-from heliograph.catalog import url_redaction as urls
-from heliograph.catalog.url_redaction import REDACTED, is_secret
 
 Syntax: TypeAlias = Literal["text", "python", "sql"]
 """In Python and SQL, the value after a name is only masked if it is a literal."""
