@@ -27,7 +27,7 @@ from __future__ import annotations
 import os
 import weakref
 from collections import deque
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
@@ -77,7 +77,7 @@ class Snapshot:
 
     The two mappings are copied, along with any lists, dicts and sets directly inside them. All
     other objects are shared with the emitter. The mappings contain sensitive fields, but the
-    snapshot's `repr` omits them.
+    snapshot's `repr` omits them, and redacts secrets.
 
     Attributes:
         event: The event name.
@@ -114,7 +114,7 @@ class Snapshot:
 
 
 def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str, Any]]:
-    """Return a snapshot's measurements and metadata without what the known catalogs hide."""
+    """Return a snapshot's measurements and metadata without sensitive fields and secrets."""
     policy, event = record.policy, snapshot.event
     if policy.withholds(event):
         return {}, {}
@@ -131,7 +131,27 @@ def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str
         from heliograph.plain import pairs  # slow to import
 
         metadata = pairs(metadata, without={"stacktrace"}, messages=False)
-    return measurements, metadata
+    return (
+        _redact(measurements, policy.declared_measurements.get(snapshot.event, ())),
+        _redact(metadata, policy.declared_metadata.get(snapshot.event, ())),
+    )
+
+
+def _redact(values: Mapping[str, Any], declared: Collection[str]) -> dict[str, Any]:
+    """Mask the secrets in some fields. A value that has none stays the same object."""
+    from heliograph._redaction.url_redaction import REDACTED  # slow to import
+    from heliograph._redaction.values import ValueRedactor, is_secret_field
+
+    policy = record.policy
+    redactor = ValueRedactor(policy.sensitive_context | policy.sensitive_bindings)
+    redacted = {**values}
+    for key, value in values.items():
+        simplified = redactor.simplify(value)
+        if value is not None and key not in declared and is_secret_field(str(key), value):
+            redacted[key] = REDACTED
+        elif (masked := redactor.value(simplified)) != simplified:
+            redacted[key] = masked
+    return redacted
 
 
 def _without(values: Mapping[str, Any], keys: frozenset[str]) -> Mapping[str, Any]:
