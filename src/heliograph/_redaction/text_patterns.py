@@ -347,7 +347,8 @@ def _match_value(
 
 def _has_harmless_value(match: re.Match[str], name: str) -> bool:
     """Return whether what follows a secret name is a placeholder, a flag, a port or a message."""
-    text, start = match.string, match.end()
+    text = match.string
+    start = match.end()
     if _SQL_PLACEHOLDER.match(text, start) or _FLAG.match(text, start):
         return True
     if _AWS_SECRET_NAME.match(text, match.start()):

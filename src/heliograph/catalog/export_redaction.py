@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The one rule for the secrets in everything that leaves the process through heliograph.
+"""The redaction rule that the export and the built-in handlers share.
 
 It applies to messages, statuses, exceptions, and every attribute or field that no catalog declares.
 It never changes a span's name or a metric's tags, because that would merge operations and series.
