@@ -131,19 +131,22 @@ def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str
         from heliograph.plain import pairs  # slow to import
 
         metadata = pairs(metadata, without={"stacktrace"}, messages=False)
+    keys = policy.hidden_metadata(snapshot.event) | policy.hidden_measurements(snapshot.event)
+    keys |= policy.sensitive_context | policy.sensitive_bindings
     return (
-        _redact(measurements, policy.declared_measurements.get(snapshot.event, ())),
-        _redact(metadata, policy.declared_metadata.get(snapshot.event, ())),
+        _redact(measurements, policy.declared_measurements.get(snapshot.event, ()), keys),
+        _redact(metadata, policy.declared_metadata.get(snapshot.event, ()), keys),
     )
 
 
-def _redact(values: Mapping[str, Any], declared: Collection[str]) -> dict[str, Any]:
-    """Mask the secrets in some fields. A value that has none stays the same object."""
+def _redact(
+    values: Mapping[str, Any], declared: Collection[str], sensitive_keys: frozenset[str]
+) -> dict[str, Any]:
+    """Mask secrets and nested sensitive keys. A value that has neither stays the same object."""
     from heliograph._redaction.url_redaction import REDACTED  # slow to import
     from heliograph._redaction.values import ValueRedactor, is_secret_field
 
-    policy = record.policy
-    redactor = ValueRedactor(policy.sensitive_context | policy.sensitive_bindings)
+    redactor = ValueRedactor(sensitive_keys)
     redacted = {**values}
     for key, value in values.items():
         simplified = redactor.simplify(value)

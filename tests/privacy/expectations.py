@@ -73,14 +73,9 @@ ACCEPTED = [
         "A metric that is defined in code has the tags that it lists, even if they are undeclared.",
     ),
     Accepted(
-        f"event: URL password|bound: URL password|*: nested *|{_UNDECLARED_KEYS}",
+        _UNDECLARED_KEYS,
         _SNAPSHOTS,
-        "A snapshot's repr only omits sensitive fields.",
-    ),
-    Accepted(
-        "event: password in a URL without *",
-        _SNAPSHOTS,
-        "A snapshot's repr doesn't redact URLs.",
+        "A snapshot can't tell an undeclared key from a bound field, which it shows.",
     ),
     Accepted(
         "exception: *|library: exception's *",
