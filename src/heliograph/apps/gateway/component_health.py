@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 from heliograph.apps.gateway.events import PART_FAILING, PART_RECOVERED, STATE_PART
 
-Part = Literal["health", "line", "mqtt", "page", "peer", "serve", "state", "store"]
+Part = Literal["config", "health", "line", "mqtt", "page", "peer", "serve", "state", "store"]
 
 
 @dataclass(frozen=True, slots=True)
