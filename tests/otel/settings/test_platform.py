@@ -87,3 +87,15 @@ def test_strict_mode_raises_for_invalid_variables(name: str) -> None:
 
     error = service.stderr.splitlines()[-1]
     assert error.startswith(("OTEL_PROPAGATORS is ", "heliograph.catalog.errors.CatalogError"))
+
+
+@pytest.mark.thorough
+def test_propagator_names_are_case_insensitive() -> None:
+    service = run_script(
+        SERVICE,
+        export_to="none",
+        HELIOGRAPH_STRICT_VARIABLES="true",
+        OTEL_PROPAGATORS="TraceContext, BAGGAGE",
+    )
+
+    assert service.stdout == "it runs, and sends traceparent\n", service.stderr

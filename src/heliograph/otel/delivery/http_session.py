@@ -24,7 +24,7 @@ class SessionClient:
         self._options: dict[str, Any] = {"allow_redirects": False}
         if destination.certificate_file is not None:
             self._options["verify"] = destination.certificate_file
-        if destination.client_certificate_file is not None:
+        if destination.secure and destination.client_certificate_file is not None:
             files = destination.client_certificate_file, destination.client_key_file
             self._options["cert"] = files
         self._direct_host = loopback_host(destination.endpoint)
