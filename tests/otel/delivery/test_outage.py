@@ -6,6 +6,7 @@ from __future__ import annotations
 import gc
 import logging
 import ssl
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -315,11 +316,10 @@ class TestResponses:
     @pytest.mark.parametrize(
         ("reply", "sent"),
         [
-            (Response(body=bytes(5 * 2**20)), 1),
             (Response(body=b"no gzip", headers={"content-encoding": "gzip"}), 1),
             (Response(503, bytes(5 * 2**20), headers={"retry-after": "0"}), 2),
         ],
-        ids=["too long", "broken", "busy"],
+        ids=["broken", "busy"],
     )
     def test_status_decides_if_the_body_is_unreadable(
         self,
@@ -337,17 +337,26 @@ class TestResponses:
         assert len(receiver.received) == sent
 
     @pytest.mark.medium
-    def test_batch_with_an_oversized_grpc_response_is_not_resent(
-        self, start: Start, telemetry: Telemetry, caplog: pytest.LogCaptureFixture
+    @pytest.mark.parametrize("protocol", ["http/protobuf", "grpc"])
+    @pytest.mark.parametrize("on_disk", [False, True])
+    def test_batch_with_an_oversized_response_is_dropped_and_not_resent(
+        self, protocol: str, on_disk: bool, start: Start, telemetry: Telemetry, tmp_path: Path
     ) -> None:
-        with serve_otlp_grpc() as receiver:
-            bridge = start(receiver.port, protocol="grpc")
+        if on_disk and sys.platform == "win32":
+            pytest.skip("Windows has no disk buffer")
+        with (serve_otlp_grpc if protocol == "grpc" else serve_otlp_http)() as receiver:
+            disk_buffer = tmp_path if on_disk else None
+            bridge = start(receiver.port, protocol=protocol, disk_buffer=disk_buffer)
             receiver.enqueue(Response(body=bytes(5 * 2**20)))
             bake(telemetry, 3)
+            bridge.flush(WAIT_TIMEOUT_S)
+            bake(telemetry)
 
-            assert bridge.flush(WAIT_TIMEOUT_S).exported == {"traces": 3}
-            assert len(receiver.accepted("traces")) == 3
-        assert "accepted 3 spans with a warning: the response exceeds 4 MiB" in caplog.text
+            assert bridge.flush(WAIT_TIMEOUT_S)
+            health = bridge.health().signals["traces"]
+            assert (health.exported, health.dropped) == (1, {"refused": 3})
+            assert "4 MiB" in (health.error or "")
+            assert len(receiver.accepted("traces")) == 4
 
     @pytest.mark.medium
     @pytest.mark.parametrize(
@@ -555,7 +564,9 @@ def test_export_resumes_automatically_with_all_queued_items(
     assert (back.queued, back.exported, back.dropped) == (0, 150, {"queue_full": 50})
     assert not back.unavailable
     assert len({span.span_id for span in receiver.accepted("traces")}) == 150
-    assert len(log_messages(caplog, logging.WARNING)) == 1
+    outage, overflow = sorted(log_messages(caplog, logging.WARNING))
+    assert outage.startswith("Cannot send")
+    assert overflow.startswith("Dropping")
     (recovered,) = log_messages(caplog, logging.INFO)
     assert "50 dropped" in recovered
     others = [r for r in caplog.records if r.name.startswith("opentelemetry")]
@@ -715,8 +726,10 @@ def test_shutdown_logs_the_total_loss(
                 pass
         telemetry.execute("bakery.door.opened", {"count": 1}, {"oven": "stone"})
 
-    first, last = log_messages(caplog, logging.WARNING)
-    assert "connection refused. Is a collector running? " in first
+    *earlier, last = log_messages(caplog, logging.WARNING)
+    outage, overflow = sorted(earlier)
+    assert "connection refused. Is a collector running? " in outage
+    assert overflow.startswith("Dropping traces")
     assert last.startswith("Exporter shut down; dropped 7 spans, 1 log record")
 
 

@@ -20,6 +20,7 @@ from heliograph.otel.delivery.export_queues import (
     PendingMetrics,
     Queue,
 )
+from heliograph.otel.delivery.export_reporter import OverflowWarning
 from heliograph.otel.delivery.export_thread import Reports
 from heliograph.otel.delivery.readings import CombinedMetricsSource, ReadingsBuffer, ReadingsQueue
 from heliograph.otel.delivery.sdk_sender import SdkSender
@@ -46,6 +47,7 @@ class AdditionalExport(Reports):
         self.signal: Signal = signal
         self._name = exporter.name
         self._is_failing = False
+        self._overflow_warning = OverflowWarning(signal, exporter.name)
         self._metrics = MetricBatches()
         queueing = settings.queueing[signal]
         self.queue: Queue
@@ -73,7 +75,8 @@ class AdditionalExport(Reports):
         return _CopiedReadings(buffer, self.queue)
 
     def attempted(self, signal: Signal, count: int, duration: int, decision: Decision) -> None:  # noqa: ARG002 - an override
-        """Log the first of a series of failures."""
+        """Log the first of a series of failures or drops."""
+        self._overflow_warning.update(self.sender.source.dropped())
         has_failed = decision.result.status is not ExportStatus.DELIVERED
         if has_failed and not self._is_failing:
             _log.warning("Cannot send %s to %s: %s", signal, self._name, decision.result.text)

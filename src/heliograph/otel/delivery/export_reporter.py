@@ -9,6 +9,7 @@ that a failing export produces is the one for drops, which is rate-limited.
 from __future__ import annotations
 
 import logging
+import math
 import threading
 import time
 from collections import Counter
@@ -18,6 +19,7 @@ from typing import TYPE_CHECKING, Final
 from heliograph import Error, Ok, Telemetry
 from heliograph.events import OTEL_DROPPED, OTEL_EXPORT, OTEL_KEPT, OTEL_QUEUE
 from heliograph.otel.delivery.delivery_policy import (
+    OVERSIZED_RESPONSE,
     Action,
     CollectorState,
     Decision,
@@ -47,6 +49,14 @@ _OLD_SAMPLE_PHRASES: Final = ("out of order", "too old sample", "out of bounds")
 # How often a snapshot is retried while a sender updates its counters. One retry is normally enough,
 # but if the sender's own thread takes the snapshot, the update can't finish.
 _MAX_SNAPSHOT_ATTEMPTS: Final = 20
+# After this long without a drop, the next one is logged again.
+_OVERFLOW_QUIET_PERIOD_S: Final = 60.0
+# The other reasons are logged along with their cause, such as the collector's response.
+_OVERFLOW_EXPLANATIONS: Final = {
+    "queue_full": "their queue is full. Check the collector; for spans and logs, see `queue_size`",
+    "store_full": "the disk buffer is full. Check the collector, or raise the buffer's `size`",
+    "too_old": "they exceed the disk buffer's `age`. Check the collector, or raise that limit",
+}
 
 
 class ExportReporter(Reports):
@@ -81,10 +91,16 @@ class ExportReporter(Reports):
         self._outage_started_at = 0.0
         self._quiet_until = 0.0
         self._next_warning_at: dict[tuple[Signal, str], float] = {}
+        self._overflow_warnings = {
+            signal: OverflowWarning(signal, destination.shown)
+            for signal, destination in self._destinations.items()
+            if destination.endpoint != NO_ENDPOINT
+        }
 
     # -- Attempts ---------------------------------------------------------------------------------
 
     def attempted(self, signal: Signal, count: int, duration: int, decision: Decision) -> None:
+        self.warn_of_overflow(signal)
         result = decision.result
         delivered = result.status is ExportStatus.DELIVERED
         if self._export.handlers and self._destinations[signal].endpoint != NO_ENDPOINT:
@@ -137,6 +153,11 @@ class ExportReporter(Reports):
             return False
         self._next_warning_at[kind] = now + _WARNING_INTERVAL_S
         return True
+
+    def warn_of_overflow(self, signal: Signal) -> None:
+        """Log if a signal's queue or the disk buffer has started to drop items."""
+        if warning := self._overflow_warnings.get(signal):
+            warning.update(self._senders[signal].source.dropped())
 
     def warn_of_dropped_items(self, signal: Signal, result: ExportResult) -> None:
         """Log that some items are dropped because they can't be encoded or are rejected."""
@@ -191,7 +212,7 @@ class ExportReporter(Reports):
 
     def _describe_failure(self, signal: Signal, result: ExportResult) -> str:
         problem = f"{result.text}. {_suggest_fix(signal, result)}".rstrip()
-        if self._store is not None:
+        if self._store is not None and result.code != OVERSIZED_RESPONSE.code:
             return f"{problem} All data is buffered in {self._store.settings.directory}."
         if result.code == "exporter_failed":
             return f"{problem} The batch is dropped. To have it retried, enable the disk buffer."
@@ -246,6 +267,7 @@ class ExportReporter(Reports):
 
     def report_drops(self, signal: Signal, now: float) -> None:
         """Emit an event for each reason for which items were dropped since the last report."""
+        self.warn_of_overflow(signal)
         with self._lock:
             new_drops = []
             for reason, count in self._senders[signal].source.dropped().items():
@@ -307,6 +329,39 @@ class ExportReporter(Reports):
         return state
 
 
+class OverflowWarning:
+    """Logs when one destination starts to lose a signal's data, but not while that continues.
+
+    Export threads call `update` after each attempt. The thread that drops an item can't log,
+    because it may be in a log handler or a signal handler, or hold a lock that a handler needs.
+    """
+
+    def __init__(self, signal: str, destination: str) -> None:
+        self._signal = signal
+        self._destination = destination
+        self._seen: dict[str, int] = {}
+        self._logged: set[str] = set()
+        self._last_drop_at = -math.inf
+
+    def update(self, dropped: Mapping[str, int]) -> None:
+        """Take the current totals of dropped items by reason."""
+        now = time.monotonic()
+        for reason, explanation in _OVERFLOW_EXPLANATIONS.items():
+            if dropped.get(reason, 0) > self._seen.get(reason, 0):
+                self._seen[reason] = dropped[reason]
+                self._last_drop_at = now
+                if reason not in self._logged:
+                    self._logged.add(reason)
+                    _log.warning(
+                        "Dropping %s for %s, because %s.",
+                        self._signal,
+                        self._destination,
+                        explanation,
+                    )
+        if now - self._last_drop_at >= _OVERFLOW_QUIET_PERIOD_S:
+            self._logged.clear()
+
+
 class EncodingReports(Reports):
     """Logs the items that are dropped before they reach the disk buffer."""
 
@@ -314,6 +369,7 @@ class EncodingReports(Reports):
         self._reports: ExportReporter = reports
 
     def attempted(self, signal: Signal, count: int, duration: int, decision: Decision) -> None:  # noqa: ARG002 - an override
+        self._reports.warn_of_overflow(signal)
         if decision.action is Action.DROP:
             self._reports.warn_of_dropped_items(signal, decision.result)
 
