@@ -3,11 +3,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from heliograph._util.files.reading_and_writing import write_bytes
+from heliograph._util.files.reading_and_writing import decoded, write_bytes
 from heliograph.cli.exit_codes import ExitCode
 
 if TYPE_CHECKING:
@@ -22,10 +23,11 @@ def add_devices(
     """Add device entries to a gateway file. If that fails, print them and exit."""
     from heliograph.apps.gateway.config.added_devices import with_devices
 
+    raw = Path(file).read_bytes()
     try:
-        text = with_devices(Path(file).read_bytes().decode(), devices)
+        text = with_devices(decoded(raw), devices)
     except ValueError as error:
         lines = "\n".join(line for device in devices.values() for line in device)
         text = f"{file} was not changed: {error}. Add this under `devices` manually:\n{lines}"
         output.fail(ctx, ExitCode.FINDINGS, text)
-    write_bytes(file, text.encode())
+    write_bytes(file, text.encode(json.detect_encoding(raw)))

@@ -52,7 +52,7 @@ def test_file_source_reports_changes_and_rereads_the_file(run: Run, tmp_path: Pa
         with pytest.raises(FileNotFoundError):
             await source.find()
         nodes = "127.0.0.1:7000  # the first\n\n# others\npy1@127.0.0.1=127.0.0.1:7001\n"
-        path.write_text(nodes, "utf-8-sig")  # with a BOM, as Windows editors save it
+        path.write_text(nodes, "utf-16")  # as PowerShell's `>` saves it
         await source.changed()
         assert await source.find() == [
             Found("127.0.0.1:7000"),

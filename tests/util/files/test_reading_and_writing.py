@@ -40,13 +40,13 @@ needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can give a 
     ],
     ids=["plain", "BOM", "powershell", "big-endian", "no BOM", "no BOM, big-endian"],
 )
-def test_encoding_is_detected(raw: bytes) -> None:
+def test_utf8_and_utf16_give_the_same_text(raw: bytes) -> None:
     assert decoded(raw) == "a = 'ü'"
     assert parse_toml(raw) == {"a": "ü"}
 
 
 def test_legacy_code_page_is_rejected() -> None:
-    with pytest.raises(UnicodeDecodeError) as caught:
+    with pytest.raises(UnicodeDecodeError, match="save the file as UTF-8") as caught:
         decoded(b"\xef\xbb\xbfM\xfcll")
     assert (caught.value.object, caught.value.start) == (b"M\xfcll", 1)
 

@@ -11,6 +11,7 @@ from typing import Final
 
 import anyio
 
+from heliograph._util.files.reading_and_writing import decoded
 from heliograph.partisan.addresses import check_node_name, parse_address
 from heliograph.partisan.limits import as_tuple
 
@@ -115,7 +116,7 @@ class FileSource(Source):
         if len(data) > _MAX_FILE_BYTES:
             raise ValueError(f"{self.path} exceeds {_MAX_FILE_BYTES} bytes; is it the right file?")
         nodes = []
-        for number, line in enumerate(data.decode("utf-8-sig").splitlines(), 1):
+        for number, line in enumerate(decoded(data).splitlines(), 1):
             text = line.partition("#")[0].strip()
             if text:
                 try:

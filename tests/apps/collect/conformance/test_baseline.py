@@ -36,7 +36,8 @@ def test_baseline_round_trips_and_ignores_comments(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("content", "problem"),
-    [(b"\xff\xfe\x00", "not valid UTF-8"), (b"x" * 1_000_001, "characters")],
+    [(b"M\xfchle", "save the file as UTF-8"), (b"x" * 5_000_000, "MiB limit")],
+    ids=["code page", "large"],
 )
 def test_binary_or_oversized_baseline_is_rejected(
     tmp_path: Path, content: bytes, problem: str

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from heliograph._util.files.problems import shorten
-from heliograph._util.files.reading_and_writing import write_bytes
+from heliograph._util.files.reading_and_writing import decoded, read_bytes, write_bytes
 from heliograph.apps.collect.conformance.finding_levels import RULES, Level
 
 if TYPE_CHECKING:
@@ -132,7 +132,6 @@ class Findings:
 _BASELINE_HEADER: Final = (
     "# Known findings of `heliograph collect`. Remove a line once its problem is fixed.\n"
 )
-_MAX_BASELINE_CHARS: Final = 1_000_000
 
 
 def read_baseline(path: Path) -> frozenset[str] | None:
@@ -142,21 +141,15 @@ def read_baseline(path: Path) -> frozenset[str] | None:
     finding's key, and lines that start with `#` are comments.
 
     Raises:
-        ValueError: The file is too large or is not UTF-8.
+        ValueError: The file is too large, or is neither UTF-8 nor UTF-16.
     """
     try:
-        with path.open(encoding="utf-8-sig") as file:
-            text = file.read(_MAX_BASELINE_CHARS + 1)
+        text = decoded(read_bytes(path))
     except FileNotFoundError:
         return None
-    except UnicodeDecodeError as error:
-        msg = f"{path} is not valid UTF-8: {error.reason}"
+    except ValueError as error:
+        msg = f"{path}: {error}"
         raise ValueError(msg) from error
-    if len(text) > _MAX_BASELINE_CHARS:
-        msg = (
-            f"{path} has more than {_MAX_BASELINE_CHARS:,} characters, too many for known findings"
-        )
-        raise ValueError(msg)
     lines = (line.strip() for line in text.splitlines())
     return frozenset(line for line in lines if line and not line.startswith("#"))
 
