@@ -53,6 +53,48 @@ def test_devices_are_appended_to_an_existing_gateway_file(tmp_path, capsys):
     assert "two-1.yaml, " in capsys.readouterr().err
 
 
+@pytest.mark.medium
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_existing_gateway_file_keeps_its_encoding(tmp_path, encoding):
+    gateway = tmp_path / "gateway.yaml"
+    gateway.write_text("# Mühle\ndevices: {}\n", encoding)
+    (tmp_path / "modbus.yaml").write_text(METERS)
+
+    assert main(["modbus", "import", str(tmp_path / "modbus.yaml"), "-o", str(tmp_path)]) == 0
+    assert [*load(gateway).devices] == ["meters-1", "meters-2"]
+    assert gateway.read_bytes().startswith("# Mühle".encode(encoding))
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("modbus.yaml", METERS.replace(" 127.0.0.1", "")),
+        (
+            "modbus.json",
+            """{"master": {"slaves": [{"unitId": 1, "port": 502, "timeseries": [
+                {"tag": "a", "type": "16int", "functionCode": 3, "objectsCount": 1, "address": 1}
+            ]}]}}""",
+        ),
+        (
+            "evcc.yaml",
+            """meters:
+              - name: grid
+                type: custom
+                power: {source: modbus, id: 1, register: {address: 1, type: input, decode: int16}}
+            """,
+        ),
+    ],
+    ids=["Home Assistant", "ThingsBoard", "evcc"],
+)
+def test_empty_host_is_reported_and_gives_no_address(tmp_path, capsys, name, text):
+    (tmp_path / name).write_text(text)
+
+    assert main(["modbus", "import", str(tmp_path / name), "--json"]) == 0
+    device = json.loads(capsys.readouterr().out)["devices"][0]
+    assert device["address"] is None
+    assert any("is empty" in remark for remark in device["to_check"])
+
+
 def test_device_without_a_unit_id_is_commented_out(tmp_path, capsys):
     text = METERS.replace("slave: 1", "slave: !secret unit")
     (tmp_path / "modbus.yaml").write_text(text)

@@ -352,13 +352,13 @@ def test_override_of_an_unknown_heading_lists_the_headings(imported):
 def test_command_prints_each_role_once_and_warnings_last(run_import):
     status, captured = run_import(OFFSET_TABLE + OFFSET_TABLE.replace("400", "401"))
 
-    first, second, *_, last = captured.err.splitlines()
+    first, second, *_ = captured.err.splitlines()
     assert status == 0
     assert first == (
         "Columns: table, row 1: 'Register'=address, 'Offset'=unused, 'Name'=name, 'Type'=type"
     )
     assert not second.startswith("Columns")
-    assert last.startswith("Warning: the column 'Offset'")
+    assert captured.err.index("Warning: the column 'Offset'") > captured.err.index("is a draft")
 
 
 def test_json_lists_the_overridden_roles(run_import):
@@ -435,4 +435,4 @@ def test_notes_with_only_types_fill_the_gaps_of_a_type_column(imported):
 
 def test_unknown_headings_error_names_the_required_roles(imported):
     with pytest.raises(TableError, match=r"HEADING=address.*HEADING=name"):
-        imported("Rekisteri,Nimi", "1,Ulko", Rekisteri="address")
+        imported("Rekisteri,Nimi", "1,Ulko")

@@ -159,6 +159,8 @@ def test_imported_table_reads_the_device_correctly(
             ["modbus", "import", str(write_workbook(tmp_path, name)), server.url, "-o", str(file)]
         )
         assert status == 0, capsys.readouterr().err
+        if name == "controller":  # next to `1/100`, its `x10` may be a multiplier
+            file.write_text(file.read_text("utf-8").replace("# outdoor", "outdoor"), "utf-8")
         with Device(Schema.from_file(file), server.transport) as connected:
             assert connected.read() == values
 
@@ -170,7 +172,7 @@ def test_imported_table_reads_the_device_correctly(
 def test_csv_export_matches_its_workbook(tmp_path: Path) -> None:
     path = write_workbook(tmp_path, "inverter")
     rows = list(load_workbook(path)["Registers"].values)
-    with (tmp_path / "inverter.csv").open("w", encoding="cp1252", newline="") as file:
+    with (tmp_path / "inverter.csv").open("w", encoding="utf-8-sig", newline="") as file:
         csv.writer(file, delimiter=";").writerows(rows)
 
     assert propose(tmp_path / "inverter.csv").dumps() == propose(path, ["Registers"]).dumps()
@@ -187,7 +189,8 @@ def test_assumptions_and_skipped_rows_are_reported(
     assert (said["schema"], said["mappings"]) == ("hybrid", 5)
     assert said["doubts"] == {"first_address": [0, 1]}
     assert said["left_out"] == ["Sheet1, row 8: 'Reserved' is reserved"]
-    assert Schema.from_file(write_file(tmp_path, "x.yaml", said["file"])).schema_name == "hybrid"
+    answered = said["file"].replace("0 or 1", "1")
+    assert Schema.from_file(write_file(tmp_path, "x.yaml", answered)).schema_name == "hybrid"
 
 
 @pytest.mark.medium
@@ -200,10 +203,8 @@ def test_inconclusive_device_leaves_the_options_open(
 
     captured = capsys.readouterr()
     assert status == 0
-    assert "# Uncertain: first_address, which may be 0 or 1" in captured.out
-    assert "Uncertain: first_address may be 0 or 1; compare a value with the device's display" in (
-        " ".join(captured.err.split())
-    )
+    assert "first_address: 0 or 1" in captured.out
+    assert "compare a reading" in captured.err
 
 
 def test_conflicting_rows_are_omitted(tmp_path: Path) -> None:

@@ -524,6 +524,9 @@ OFF_ON = {0: "Off", 1: "On"}
         ("Zone 2: Night mode", "0: Off 1: On", OFF_ON),
         ("Zone 1: Night mode", "0: Off 1: On", OFF_ON),
         ("Channel 0 - Night mode", "0: Off 1: On", OFF_ON),
+        ("Stage 3 = booster", "0 = Off; 1 = On", OFF_ON),
+        ("Fan (2: left)", "0: Off 1: On", OFF_ON),
+        ("On", "0: Off 1: On", OFF_ON),
         ("3-Way valve", "0: Off 1: On", OFF_ON),
         ("Zone 1: Night mode", "0: Off 1: Time in s", {0: "Off", 1: "Time in s"}),
         ("Zone 2: Night mode", "0: Off", None),
@@ -534,14 +537,28 @@ OFF_ON = {0: "Off", 1: "On"}
         ("Night mode 0=Off 1=On", "", OFF_ON),
         ("Mode: 1=Heat, 2=Cool", "", {1: "Heat", 2: "Cool"}),
         ("Mode\n1: Heat\n2: Cool", "", {1: "Heat", 2: "Cool"}),
-        ("Night mode\n0: Off", "1: On", OFF_ON),
         # Such a list needn't start at 0.
-        ("Mode 1=Heat 2=Cool", "", {1: "Heat", 2: "Cool"}),
         ("1=Heat; 2=Cool; 3=Fan", "", {1: "Heat", 2: "Cool", 3: "Fan"}),
         ("1: Start 2: Stop", "", {1: "Start", 2: "Stop"}),
-        ("Mode 1: Heat\n2: Cool", "", {1: "Heat", 2: "Cool"}),
     ],
 )
 def test_number_in_a_name_is_not_a_state(imported, name_column, name, remarks, states):
     [mapping] = imported(f"Address,{name_column},Range", f'10,"{name}",{remarks}').mappings
     assert mapping.get("enum") == states
+
+
+@pytest.mark.parametrize(
+    ("name", "remarks"),
+    [
+        ("Mode 1=Heat 2=Cool", ""),
+        ("Mode 1: Heat 2: Time in s", ""),
+        ("Stage 3 = booster", "0: Off"),
+    ],
+)
+def test_name_that_may_list_states_stays_a_number_with_a_note(imported, name, remarks):
+    proposal = imported("Address,Name,Range", f'10,"{name}",{remarks}')
+
+    [mapping] = proposal.mappings
+    assert not mapping.keys() & {"enum", "unit"}
+    assert "states" in proposal.review_notes[mapping["name"]]
+    assert not proposal.doubtful_names

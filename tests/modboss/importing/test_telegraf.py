@@ -151,13 +151,11 @@ def test_skipped_items_have_line_numbers() -> None:
         ["line 14", " string_register_location"],
         ["line 5", " odd"],
         ["line 6", " unknown"],
+        ["line 8", " old"],
     ]
-    assert [remark.split(":")[0] for remark in device.remarks] == [
-        "line 2",
-        "line 1",
-        "line 7",
-        "line 8",
-    ]
+    assert "UFIXED or FLOAT32-IEEE" in device.left_out[-1]
+    assert [mapping["name"] for mapping in device.mappings] == ["cut"]
+    assert [remark.split(":")[0] for remark in device.remarks] == ["line 2", "line 1", "line 7"]
     assert device.address is None
     assert device.options == {
         "max_batch_reads": {"holding_registers": 16, "input_registers": 16},

@@ -8,7 +8,9 @@ parse cells, `row_interpretation` turns each row into an entry, and `table_entri
 refine it from the adjacent entries and from its prose. `proposed_device_file` writes the file,
 `sample_rows` describes it, and `trial_reads` resolves ambiguous options by reading a real device.
 
-A doubt about a whole column is one warning, and a doubt about one cell is a note on its row.
+A doubt about a whole column is one warning, and a doubt about one cell is a note on its row. A
+draft doesn't load while it has a warning or an open option, and a row is commented out if a note
+questions its value.
 
 `configured_devices` defines the result type of the configuration importers.
 """

@@ -325,6 +325,8 @@ def _build_transport(source: YamlMapping) -> Transport:
             "stopbits": int(line[2:]),
         }
         return Serial(str(port), baudrate=int(source.get("baudrate") or 9600), **options)
+    if not (source.get("uri") or source.get("host")):
+        raise ValueError("the uri is empty; add the address, or pass a URL")
     endpoint = source.get("uri") or f"{source.get('host')}:{source.get('port') or 502}"
     if source.get("udp"):
         return transport_from_url(f"udp://{endpoint}?framing=rtu")

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from itertools import pairwise
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from heliograph import EMPTY
@@ -179,6 +180,20 @@ def count_header_rows(row: list[str], next_row: list[str], overrides: Overrides 
         return 0  # the next row is a better header, so this one is a title
     merged_roles = roles_of(merge_header_rows(row, next_row), overrides)
     return 2 if next_roles and len(merged_roles) >= len(roles) else 1
+
+
+def missing_name_heading(rows: list[list[str]], overrides: Overrides) -> str | None:
+    """Return the heading of a text column, if a row only lacks a name column to be a header."""
+    for row, next_row in pairwise(rows):
+        if any(map(is_numeric, row)) or not any(map(is_numeric, next_row)):
+            continue
+        if count_header_rows(row, next_row, overrides):
+            return None
+        for heading, cell in zip(row, next_row, strict=False):
+            with_names: Overrides = {**overrides, heading_key(heading): "name"}
+            if heading and not is_numeric(cell) and count_header_rows(row, next_row, with_names):
+                return heading
+    return None
 
 
 def _is_hex_number(cell: str) -> bool:

@@ -240,15 +240,16 @@ class _Hub:
         port = hub.get("port")
         if kind == "serial":
             if not isinstance(port, str):
-                raise ValueError(f"the port is {port}; {fix}")
+                raise ValueError(f"the port is {port or 'empty'}; {fix}")
             keys = ("baudrate", "bytesize", "stopbits")
             options: dict[str, Any] = {key: hub.integer(key) for key in keys if key in hub}
             return Serial(port, hub.get("method", "rtu"), parity=hub.get("parity", "N"), **options)
         if kind not in _NETWORK_TRANSPORTS:
             raise ValueError(f"the type is {kind}; {fix}")
         host = hub.get("host")
-        if host is None or isinstance(host, Tagged) or isinstance(port, Tagged):
-            raise ValueError(f"the host is {host}:{port or 502}; {fix}")
+        if not host or isinstance(host, Tagged) or isinstance(port, Tagged):
+            endpoint = f"{host}:{port or 502}" if host else "empty"
+            raise ValueError(f"the host is {endpoint}; {fix}")
         transport: Transport = _NETWORK_TRANSPORTS[kind](str(host), hub.integer("port") or 502)
         return transport
 

@@ -415,7 +415,8 @@ class _RowParser:
             entry.add_review_note(f"the {entry.count} registers, of which the type has one")
             entry.codec = f"{entry.codec}[]"
         elif _is_array(entry):
-            entry.add_review_note("its other elements, since only the first one is imported")
+            note = "its other elements, since only the first one is imported"
+            entry.add_review_note(note, affects_value=False)
 
     def _parse_order(self, entry: TableEntry, row: list[str]) -> None:
         """Apply the row's word and byte order, unless its type has already specified them."""
@@ -458,7 +459,8 @@ class _RowParser:
                     or re.search("[0-9]{2}|0", text)
                 )
                 if unit_and_step[0] and is_suspect and not is_unit(re.sub(" ?/ ?10+$", "", text)):
-                    entry.add_review_note(f"the unit {text!r}")
+                    may_hide_scale = bool(self._sheet.text or re.search("[0-9]", text))
+                    entry.add_review_note(f"the unit {text!r}", affects_value=may_hide_scale)
                 unit = unit or unit_and_step[0]
                 step = step or unit_and_step[1]
         return unit, step

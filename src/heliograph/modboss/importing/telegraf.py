@@ -76,10 +76,6 @@ _IRRELEVANT_KEYS: Final = {
 _TRUNCATION_NOTE: Final = (
     "Telegraf truncates its decimals, since its type is an integer; heliograph keeps them"
 )
-_LEGACY_FLOAT_NOTE: Final = (
-    "FLOAT32 is the old name of a scaled integer, but Telegraf's newest releases read a float; "
-    "compare the value, and write FLOAT32-IEEE for a float"
-)
 
 
 @dataclass(frozen=True, slots=True)
@@ -106,6 +102,8 @@ class _Field:
     note: str
     """A note for the user to review, or an empty string."""
     has_consecutive_addresses: bool = True
+    is_legacy_float: bool = False
+    """Whether it is a `FLOAT32` of the `register` style that has enough registers for a float."""
 
     def mapping(self) -> dict[str, Any]:
         """Return a mapping's options without its name. Raise ValueError if it is unsupported."""
@@ -114,6 +112,11 @@ class _Field:
             return {**mapping, "codec": "boolean"}
         if not self.has_consecutive_addresses:
             raise ValueError("its addresses are not consecutive, which Telegraf requires")
+        if self.is_legacy_float:
+            raise ValueError(
+                "FLOAT32 is a scaled integer or a float, depending on Telegraf's release; "
+                "change it to UFIXED or FLOAT32-IEEE, and import again"
+            )
         if self.order not in _ORDERS:
             raise ValueError(f"the byte order {self.order!r} is not valid in Telegraf")
         words, octets = _ORDERS[self.order]
@@ -289,7 +292,8 @@ def _parse_register_style_field(
         order=str(field.get("byte_order")),
         scale=field.get("scale"),
         bit=field.get("bit", 0),
-        note=_LEGACY_FLOAT_NOTE if declared == "FLOAT32" and len(addresses) > 1 else note,
+        note=note,
+        is_legacy_float=declared == "FLOAT32" and len(addresses) > 1,
         has_consecutive_addresses=all(
             isinstance(address, int) and following == address + 1
             for address, following in pairwise(addresses)

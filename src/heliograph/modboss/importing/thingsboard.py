@@ -213,6 +213,9 @@ def _build_transport(settings: Mapping[str, Any]) -> Transport:
     framing = _SERIAL_FRAMINGS.get(str(settings.get("method")).lower())
     host = str(settings.get("host"))
     port = settings.get("port")
+    address_key = "port" if kind == "serial" else "host"
+    if not settings.get(address_key):
+        raise ValueError(f"the {address_key} is empty; add the address, or pass a URL")
     if kind == "serial":
         names = ("baudrate", "bytesize", "parity", "stopbits")
         explicit_options: dict[str, Any] = {
