@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A client takes leases through one or two gateways, which stall, restart and lose power.
+"""A client takes leases through one or two gateways, which stall, stop, restart and lose power.
 
 These are a part of the `gateway` harness. The device is always reachable, and every write has a
 unique value. The gateways' clocks agree, except between a boot and the following synchronization.
@@ -44,7 +44,8 @@ _current_machine = ContextVar("current_machine", default=None)
 
 def generate(rng):
     gateways = rng.choice([1, 2, 2, 2])
-    faults = draw_subset(rng, ["reboot", "power_cut", "restart", *["stall"] * (gateways - 1)])
+    faults = ["reboot", "power_cut", "restart", "shutdown", *["stall"] * (gateways - 1)]
+    faults = draw_subset(rng, faults)
     names = draw_subset(rng, list(RULES))
     steps = []
     for _ in range(rng.randint(1, 3)):
@@ -57,7 +58,11 @@ def generate(rng):
             options |= {"seconds": rng.choice([20, 60, 150]), "clock": rng.choice(CLOCKS)}
         elif action == "power_cut":
             options |= {"seconds": rng.choice([20, 150]), "clocks": rng.choices(CLOCKS, k=gateways)}
-        if action in {"reboot", "restart"}:
+        elif action == "shutdown":
+            options |= draw_options(
+                rng, 0.7, apart=[0.02, 0.5, 0.99, 1.01, 1.3, 4], seconds=[0, 20, 150]
+            )
+        if action in {"reboot", "restart", "shutdown"}:
             options["role"] = rng.choice(["active", "standby"])
         steps.append(Step(action, **options))
     return Scenario(*steps, *draw_writes(rng, names), gateways=gateways)
@@ -80,6 +85,7 @@ class Machine:
         self.clock_error_s = 0.0
         self.synchronized_at = -math.inf
         self.stalled_until = -math.inf
+        self.started_at = -math.inf
         self.host = None
         self.gateway = None
         self.task = None
@@ -98,6 +104,7 @@ class Machine:
             self.gateway = Gateway(load(self.directory / "gateway.yaml"))
             self.task = asyncio.create_task(self.gateway.run())
 
+        self.started_at = time.monotonic()
         self.host = Host(self.name)
         self.host.run(run)
 
@@ -170,6 +177,8 @@ class FailoverSimulation(MisbehaviorSimulation):
         """The client's confirmed writes."""
         self.unsynchronized_boots = []
         """When a gateway booted with neither a synchronized clock nor a running peer."""
+        self.shutdowns = []
+        """The start and end of each graceful stop after which no gateway was left."""
         self.unique_values = itertools.count(FIRST_VALUE)
 
     async def main(self):
@@ -270,8 +279,41 @@ class FailoverSimulation(MisbehaviorSimulation):
     async def do_restart(self, role="active"):
         await self.wait_for_recovery()
         machine = self.select(role)
+        start = time.monotonic()
         await machine.stop()
+        if not any(peer.started_at < start - 1 for peer in self.machines if peer is not machine):
+            self.shutdowns.append((start, time.monotonic()))
         machine.start()
+
+    async def do_shutdown(self, role="active", apart=0, seconds=3):
+        """Stop all gateways gracefully, beginning with `role`, and later start them together."""
+        await self.wait_for_recovery()
+        await self.wait_for_clocks()
+        await asyncio.sleep(
+            max(machine.started_at for machine in self.machines) + 2 - time.monotonic()
+        )
+        first = self.select(role)
+        held = dict(self.device.values)
+        start = time.monotonic()
+
+        async def stop(machine):
+            await asyncio.sleep(0 if machine is first else apart)
+            await machine.stop()
+
+        await asyncio.gather(*map(stop, self.machines))
+        self.shutdowns.append((start, time.monotonic()))
+        for name in RULES:
+            if applied := self.device.applied[name]:
+                self.check(applied[-1] == SAFE_VALUE, "shutdown-leaves-leased-value", name)
+        await asyncio.sleep(seconds)
+        for machine in self.machines:
+            machine.start()
+        await asyncio.sleep(RECOVERY_TIME_S)
+        for write in self.writes:
+            if held[write.name] == write.value and self.is_running(write, time.monotonic()):
+                # A failed write that has taken effect meanwhile may have replaced the value.
+                is_restored = self.device.values[write.name] >= write.value
+                self.check(is_restored, "lease-not-resumed", write)
 
     async def do_reboot(self, role="active", seconds=20, clock="synchronized"):
         """Switch one machine off, while the following steps continue."""
@@ -323,6 +365,8 @@ class FailoverSimulation(MisbehaviorSimulation):
                     lease = failed[sent.value]  # a failed write can start a lease, but extends none
                 is_leased = sent.at <= lease.answered_at + LEASE_S + TOLERANCE_S
                 self.check(is_leased, "expired-value-written", sent)
+            elif any(start <= sent.at <= end for start, end in self.shutdowns):
+                continue
             elif newest.answered_at < sent.at:
                 self.check(not self.is_running(newest, sent.at), "lease-ended-early", newest)
 

@@ -78,6 +78,34 @@ async def test_lease_from_the_other_side_of_a_partition_ends_in_the_safe_value(t
             assert device.written == [("limit", 32), ("limit", 16), ("limit", SAFE)]
 
 
+@pytest.mark.parametrize(
+    ("leased_at", "rejected_at", "delay_s"),
+    [
+        pytest.param(30, 45, 0, id="after giving up"),
+        pytest.param(30, 31, 0, id="before giving up"),
+        pytest.param(30, 50, SLOW_WRITE_S, id="while the partition heals"),
+    ],
+)
+@virtual_time
+async def test_rejected_write_does_not_erase_the_lease_from_the_other_side_of_a_partition(
+    tmp_path, leased_at, rejected_at, delay_s
+):
+    with faulty_network() as network:
+        async with pair_with_a_lease(tmp_path) as (device, active, standby):
+            network.stall(*NAMES, PARTITION_S)
+            network.stall(*reversed(NAMES), PARTITION_S)
+            await asyncio.sleep(leased_at)
+            await write_limit(standby, 16)
+            await asyncio.sleep(rejected_at - leased_at)
+            device.inject(Delay(delay_s), Refuse(3), only="write", times=1)
+            request = call_proxy(active.proxy_port("pump"), 1, WRITE_REGISTER, 0, 8)
+            assert await Host("client").run(asyncio.create_task, request) is None
+            await asyncio.sleep(leased_at + LEASE_S - rejected_at - delay_s - 5)
+            assert device["limit"] == 16
+            await asyncio.sleep(10)
+            assert device.written == [("limit", 32), ("limit", 16), ("limit", SAFE)]
+
+
 @pytest.mark.parametrize("remaining_s", [60, 1])
 @virtual_time
 async def test_standby_that_missed_an_operators_change_does_not_undo_it_after_a_reboot(

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from heliograph.apps.gateway.config.gateway_config import WriteRule
+from heliograph.apps.gateway.config.gateway_config import Cluster, WriteRule
 from heliograph.apps.gateway.set_point_store import SetPointStore
 from heliograph.apps.gateway.write_state import Phase, SetPoint
 from heliograph.modboss.virtual import Refuse
@@ -44,12 +44,12 @@ def unsynchronized_clock(monkeypatch):
 
 @asynccontextmanager
 async def stopped_during_a_lease(directory, **rule):
-    """Yield a stopped gateway, its device, and its state file."""
+    """Yield a gateway that has crashed, its device, and its state file."""
     settings = {"writes": {"limit": {"for": LEASE_S, "safe": SAFE, **rule}}}
     settings["groups"] = {"all": {"every": 3600}}
     async with gateway_with_device(directory, DEVICE_FILE, **settings) as (gateway, device):
         await gateway.write("pump", limit=LEASED)
-        await gateway.stop()
+        await gateway.abort()
         yield gateway, device, directory / "gateway.writes"
 
 
@@ -180,7 +180,8 @@ def ended_lease(*, age_s):
 def load_store(path, point, *, rebooted):
     document = {"set_points": [point.to_message()]}
     path.write_text(json.dumps({**document, "boot": "another"} if rebooted else document))
-    config = SimpleNamespace(devices={"pump": SimpleNamespace(writes={"limit": WriteRule()})})
+    pump = SimpleNamespace(unit=1, writes={"limit": WriteRule()})
+    config = SimpleNamespace(devices={"pump": pump}, cluster=Cluster("g2", "127.0.0.1:0"))
     return SetPointStore(lambda: config, path, lambda _: None)
 
 

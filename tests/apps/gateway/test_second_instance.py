@@ -52,5 +52,4 @@ async def test_socket_of_a_killed_gateway_does_not_prevent_a_start(tmp_path, mon
     ):
         await gateway.wait_for_device("pump")
         await gateway.write("pump", limit=16)
-
-    assert device["limit"] == 16
+        assert device["limit"] == 16

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 from heliograph.apps.gateway import events
 from heliograph.apps.gateway.alarms import Alarm, AlarmWatch
 from heliograph.apps.gateway.config.gateway_config import GatewayConfig
-from heliograph.apps.gateway.device_assignment import Sharing, identities
+from heliograph.apps.gateway.device_assignment import Sharing, assigned_devices, identities
 from heliograph.apps.gateway.peers import Peers, check_membership, make_node
 
 if TYPE_CHECKING:
@@ -131,6 +131,25 @@ class Fleet:
     def drop(self, devices: Iterable[str]) -> frozenset[str]:
         """Mark devices as not polled, so that they are taken again. Return those that were."""
         return self._sharing.drop(devices)
+
+    def find_unattended(self, devices: Iterable[str]) -> set[str]:
+        """Return those of `devices` that this gateway may poll, and no other polls or will take."""
+        if self.peers is None:
+            return self._identities.keys() & devices
+        files = self.peers.files | {self._name: self._identities}
+        successors = [files.get(name, {}) for name in self.peers.living - self.peers.stopping]
+        return {
+            device
+            for device in assigned_devices(self._name, {self._name}, files).intersection(devices)
+            if self.poller_of(device) in {None, self._name}
+            and all(file.get(device) != self._identities[device] for file in successors)
+        }
+
+    def claim(self, devices: Iterable[str]) -> frozenset[str]:
+        """Mark devices as polled, without the takeover delay. Return those that weren't yet."""
+        claimed = frozenset(devices) - self.mine
+        self._sharing.mine |= claimed
+        return claimed
 
     def poller_of(self, device: str) -> str | None:
         """Return the gateway that polls a device, or None during a handover."""
