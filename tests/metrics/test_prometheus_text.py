@@ -22,7 +22,7 @@ from prometheus_client.parser import text_string_to_metric_families as plain
 
 from heliograph import Telemetry, catalog, metrics
 from heliograph.metrics.points import HistogramPoint, MetricPoints, NumberPoint
-from heliograph.metrics.prometheus_text import exposition
+from heliograph.metrics.prometheus_text import exposition, target_info
 
 EVENT = "shop.order"
 EVERYTHING = Path(__file__).parents[1] / "data" / "everything.yaml"
@@ -538,3 +538,18 @@ def test_unit_line_is_omitted_if_the_collector_would_repeat_the_unit(
     text = text_of(gauge, events=[({"m": 1}, {})], openmetrics=True)
 
     assert [line for line in text.splitlines() if line.startswith("# UNIT")] == lines
+
+
+def test_every_series_gets_the_environment_and_reserved_labels_are_renamed() -> None:
+    telemetry = Telemetry()
+    orders = metrics.counter("shop.orders", event=EVENT, tags=["job", "instance"])
+    target = target_info({"deployment.environment.name": "staging"}, "The shop")
+    with metrics.Aggregate([orders], telemetry=telemetry) as aggregate:
+        telemetry.execute(EVENT, {}, {"job": "mail", "instance": "north"})
+        text = exposition([target, *aggregate.collect()])
+
+    environment = {"deployment_environment_name": "staging"}
+    assert [sample.labels for family in plain(text) for sample in family.samples] == [
+        environment,
+        {"exported_job": "mail", "exported_instance": "north", **environment},
+    ]

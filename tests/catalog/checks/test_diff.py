@@ -309,7 +309,7 @@ def test_identical_catalogs_have_no_changes() -> None:
             "above: 2, for: 1m,",
             "additive",
             "metrics.shop.payment.duration.alert",
-            "different conditions: above 2 instead of above 1; for 1m instead of for 5m",
+            "different conditions: above 2 instead of above 1; for 1m instead of for 8m",
         ),
         (
             "above: 1,",

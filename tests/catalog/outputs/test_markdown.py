@@ -133,9 +133,9 @@ def test_shop_page_contains_the_expected_line(shop_catalog: Document, line: str)
         "| Condition | increase over 5m above 0.5 |",
         "| Condition | increase over 1h30m below 1 |",
         "| Condition | value above 268435456 for 5m |",
-        "| Condition | 0.99 quantile over 5m above 2.5 for 5m |",
-        "| Condition | mean over 5m above 1 for 5m |",
-        "| Condition | 0.5 quantile over 5m above 1 for 5m |",
+        "| Condition | 0.99 quantile over 5m above 2.5 for 8m |",
+        "| Condition | mean over 5m above 1 for 8m |",
+        "| Condition | 0.5 quantile over 5m above 1 for 8m |",
         "Too much rest.",
     ],
 )
@@ -337,7 +337,7 @@ def test_foreign_event_is_not_linked(full_catalog: Document) -> None:
     lines = markdown.render(document).splitlines()
 
     assert "| Event | `other.happened` |" in lines
-    assert "| Condition | mean over 5m above 2.5 for 5m |" in lines
+    assert "| Condition | mean over 5m above 2.5 for 8m |" in lines
 
 
 def test_empty_catalog_renders_a_page() -> None:

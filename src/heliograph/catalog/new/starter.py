@@ -108,7 +108,6 @@ metrics:
       - above: 1                                   # in the metric's unit
         quantile: 0.95
         over: 5m
-        for: 10m
         summary: The p95 checkout latency is above one second
       - when: failing                              # an exception or an Error result
         above: 0.05                                # more than 5% of the checkouts
