@@ -136,7 +136,7 @@ def test_failure_logs_only_show_the_exception_class(
     fail(telemetry)
 
     assert [record.getMessage() for record in caplog.records] == [
-        "handler 'faulty' failed on shop.queue: FileNotFoundError; it stays attached",
+        "handler 'faulty' failed on shop.queue: FileNotFoundError; it stays attached (failure 1)",
         "measurement 'shop.queue' failed: FileNotFoundError; it will run again on schedule",
     ]
     assert SECRET not in caplog.text

@@ -264,10 +264,10 @@ class TestOn:
         assert info.handler_id == f"{__name__}.{note.__qualname__}"
 
     def test_decorator_accepts_the_options_of_attach(self, telemetry: Telemetry) -> None:
-        telemetry.on("a.b", id="mine", on_failure="keep")(ignore)
+        telemetry.on("a.b", id="mine", on_failure="detach")(ignore)
 
         (info,) = telemetry.list_handlers()
-        assert (info.handler_id, info.on_failure) == ("mine", "keep")
+        assert (info.handler_id, info.on_failure) == ("mine", "detach")
         with pytest.raises(HandlerExistsError):
             telemetry.on("a.b", id="mine")(ignore)
         with pytest.raises(ValueError, match="pass at least one name"):
@@ -297,7 +297,7 @@ class TestOn:
         assert handlers == [("a.b", audit), ("a.d", audit)]
 
     @pytest.mark.parametrize("replace", [False, True])
-    @pytest.mark.parametrize("options", [{"config": []}, {"on_failure": "keep"}])
+    @pytest.mark.parametrize("options", [{"config": []}, {"on_failure": "detach"}])
     def test_stacked_decorators_with_other_options_need_ids(self, telemetry, options, replace):
         telemetry.on("a.b", replace=replace)(ignore)
 
@@ -535,11 +535,12 @@ class TestListHandlers:
             HandlerInfo("h", "c.d", ignore, 7, "keep", "attached", 0, ("a.b", "c.d"))
         ]
 
-    def test_default_failure_policy_is_detach(self, telemetry: Telemetry) -> None:
+    def test_default_failure_policy_is_keep(self, telemetry: Telemetry) -> None:
         telemetry.attach("h", "a.b", ignore)
         telemetry.attach_many("i", ["a.b"], ignore)
+        telemetry.on("a.b")(ignore)
 
-        assert {info.on_failure for info in telemetry.list_handlers()} == {"detach"}
+        assert {info.on_failure for info in telemetry.list_handlers()} == {"keep"}
 
     @pytest.mark.parametrize(
         ("prefix", "expected"),

@@ -206,7 +206,7 @@ def test_concurrent_detach_of_one_id_has_one_winner(telemetry: Telemetry) -> Non
     assert telemetry.event("a.b").handlers == ()
 
 
-def test_handler_that_fails_in_several_threads_is_reported_once(
+def test_handler_that_is_detached_in_several_threads_is_reported_once(
     telemetry: Telemetry, failures: list[Any], caplog: pytest.LogCaptureFixture
 ) -> None:
     barrier = threading.Barrier(THREADS, timeout=WAIT_TIMEOUT_S)
@@ -215,7 +215,7 @@ def test_handler_that_fails_in_several_threads_is_reported_once(
         barrier.wait()
         raise RuntimeError
 
-    telemetry.attach("h", "a.b", fail)
+    telemetry.attach("h", "a.b", fail, on_failure="detach")
     run_concurrently(*[lambda: telemetry.execute("a.b", {})] * THREADS)
 
     assert [data["handler_id"] for _, data in failures] == ["h"]

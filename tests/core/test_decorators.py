@@ -8,12 +8,14 @@ import contextlib
 import functools
 import inspect
 import sys
+import weakref
 from collections.abc import AsyncGenerator, Callable, Generator
+from contextvars import Context, ContextVar, copy_context
 from typing import Any
 
 import pytest
 
-from heliograph import EventNameError, Telemetry
+from heliograph import EventNameError, Telemetry, bind, bound
 
 Decorator = Callable[[Any], Any]
 Seen = list[tuple[str, Any]]
@@ -527,22 +529,19 @@ def pass_through(function: Any) -> Any:
 @pytest.mark.parametrize(
     "function",
     [
-        pass_through(pass_through(coroutine)),
-        pass_through(generator),
+        pass_through(pass_through(generator)),
         pass_through(async_generator),
         contextlib.contextmanager(generator),
         contextlib.asynccontextmanager(async_generator),
     ],
-    ids=["coroutine", "generator", "async generator", "contextmanager", "asynccontextmanager"],
+    ids=["generator", "async generator", "contextmanager", "asynccontextmanager"],
 )
 def test_decorator_warns_once_if_another_decorator_defers_the_body(
     decorator: Decorator, caplog: pytest.LogCaptureFixture, function: Any
 ) -> None:
     decorated = decorator(function)
     for _ in range(2):
-        result = decorated(1)
-        if inspect.iscoroutine(result):
-            result.close()
+        decorated(1)
 
     (message,) = caplog.messages
     assert "directly above" in message
@@ -554,7 +553,9 @@ def test_decorator_warns_if_another_decorator_returns_a_task(
     start = functools.wraps(coroutine)(lambda number: asyncio.create_task(coroutine(number)))
 
     async def main() -> None:
-        await decorator(start)(1)
+        task = decorator(start)(1)
+        assert isinstance(task, asyncio.Task)
+        await task
 
     asyncio.run(main())
 
@@ -569,3 +570,167 @@ def test_decorator_does_not_warn_if_another_decorator_runs_the_coroutine(
 
     assert decorator(blocking)(1) == (1, "x")
     assert caplog.messages == []
+
+
+def anonymous_pass_through(function: Any) -> Any:
+    def wrapper(*args: Any) -> Any:
+        return function(*args)
+
+    return wrapper
+
+
+class TestWrapperThatReturnsACoroutine:
+    @pytest.mark.parametrize("wrap", [pass_through, anonymous_pass_through])
+    def test_span_ends_with_the_coroutine(self, decorator, seen, caplog, wrap):
+        pending = decorator(wrap(coroutine))(1)
+
+        assert inspect.iscoroutine(pending)
+        assert pending.__qualname__ == "coroutine"
+        assert suffixes(seen) == ["start"]
+        assert asyncio.run(pending) == (1, "x")
+        assert suffixes(seen) == ["start", "stop"]
+        assert caplog.messages == []
+
+    def test_exception_of_the_coroutine_fails_the_span(self, decorator, seen):
+        async def fail():
+            raise LookupError
+
+        with pytest.raises(LookupError):
+            asyncio.run(decorator(pass_through(fail))())
+
+        assert suffixes(seen) == ["start", "exception"]
+
+    def test_exception_of_the_wrapper_fails_the_span(self, decorator, seen):
+        with pytest.raises(TypeError):
+            decorator(pass_through(coroutine))()
+
+        assert suffixes(seen) == ["start", "exception"]
+
+    def test_coroutine_that_is_closed_unstarted_ends_its_span(self, decorator, seen):
+        decorator(pass_through(coroutine))(1).close()
+
+        assert suffixes(seen) == ["start", "stop"]
+
+    def test_coroutine_that_is_closed_in_another_context_ends_its_span(self, telemetry, seen):
+        variable = ContextVar("variable")
+        telemetry.attach("set", "a.b.start", lambda *_: variable.set(1))
+        pending = Context().run(telemetry.traced("a.b")(pass_through(coroutine)), 1)
+
+        Context().run(pending.send, None)
+        pending.close()
+
+        assert suffixes(seen) == ["start", "stop"]
+
+    def test_variables_of_the_wrapper_stay_set_for_the_caller(self, decorator, seen):
+        user = ContextVar("user")
+
+        @functools.wraps(coroutine)
+        def authenticate():
+            user.set("ada")
+            bind(tenant="acme")
+            return coroutine(1)
+
+        async def main():
+            with bind():
+                await decorator(authenticate)()
+                return user.get(), bound()
+
+        assert asyncio.run(main()) == ("ada", {"tenant": "acme"})
+
+
+def test_function_with_an_unassigned_closure_variable_can_be_decorated(decorator):
+    @decorator
+    def read():
+        return later
+
+    later = 1
+    assert read() == 1
+
+
+class TestGeneratorInOtherContexts:
+    @pytest.fixture(autouse=True)
+    def variable(self, telemetry):
+        """A variable that the span's start sets, as a tracer would."""
+        variable = ContextVar("variable", default="outside")
+        telemetry.attach("set", "a.b.start", lambda *_: variable.set("inside"))
+        return variable
+
+    def test_step_has_the_variables_and_bindings_of_the_span_only(self, decorator, variable):
+        own = ContextVar("own", default=None)
+
+        @decorator
+        def steps():
+            own.set("set")
+            with bind(tenant="acme"):
+                while True:
+                    yield variable.get(), bound(), own.get()
+
+        running = steps()
+        Context().run(next, running)
+        other = Context()
+
+        assert other.run(next, running) == ("inside", {"tenant": "acme"}, None)
+        assert (other.run(variable.get), other.run(bound)) == ("outside", {})
+        other.run(running.close)
+        assert (other.run(variable.get), other.run(bound)) == ("outside", {})
+
+    def test_step_in_the_first_context_sees_the_bindings_of_its_consumer(self, decorator):
+        @decorator
+        def steps():
+            while True:
+                yield bound()
+
+        with contextlib.closing(steps()) as running:
+            assert next(running) == {}
+            with bind(row=2):
+                assert next(running) == {"row": 2}
+
+    def test_values_and_exceptions_are_forwarded(self, decorator, seen):
+        @decorator
+        def steps():
+            try:
+                yield (yield)
+            except LookupError:
+                yield "caught"
+            return (yield)
+
+        running = steps()
+        Context().run(next, running)
+        assert Context().run(running.send, "sent") == "sent"
+        assert Context().run(running.throw, LookupError) == "caught"
+        Context().run(next, running)
+        with pytest.raises(StopIteration, match="result"):
+            Context().run(running.send, "result")
+        assert suffixes(seen) == ["start", "stop"]
+
+    def test_yielded_value_is_not_kept_alive(self, decorator):
+        @decorator
+        def steps():
+            yield {1}
+
+        with contextlib.closing(steps()) as running:
+            reference = weakref.ref(next(running))
+            assert reference() is None
+
+
+def test_generator_with_nothing_to_carry_delegates_directly(decorator, monkeypatch):
+    monkeypatch.setattr("heliograph._core.decorators.ever_bound", [])
+
+    with contextlib.closing(decorator(generator)(1)) as running:
+        next(running)
+        assert running.gi_yieldfrom.gi_code is generator.__code__
+
+
+def test_async_generator_with_nothing_to_carry_sets_no_variable(decorator, monkeypatch):
+    monkeypatch.setattr("heliograph._core.decorators.ever_bound", [])
+
+    @decorator
+    async def steps():
+        for _ in range(2):
+            yield dict(copy_context())
+
+    async def main():
+        return dict(copy_context()), [variables async for variables in steps()]
+
+    before, during = Context().run(asyncio.run, main())
+    assert during == [before, before]

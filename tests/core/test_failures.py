@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Handlers that raise are detached, reported and logged without affecting the emitter."""
+"""Handlers that raise are reported and logged without affecting the emitter."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_failing_handler_does_not_affect_a_span(
     [(_, data)] = failures
     assert data["event_name"] == f"a.b.{end}"
     assert data["metadata"]["who"] == "x"
-    assert telemetry.list_handlers("a.b") == []
+    assert len(telemetry.list_handlers("a.b")) == 1
 
 
 class TestReport:
@@ -83,7 +83,7 @@ class TestReport:
             "events": ("a.b", "c.d"),
             "measurements": measurements,
             "metadata": metadata,
-            "on_failure": "detach",
+            "on_failure": "keep",
         }
         assert data["measurements"] is measurements
         assert data["metadata"] is metadata
@@ -113,7 +113,7 @@ class TestReport:
 
     def test_handler_is_detached_before_it_is_reported(self, telemetry: Telemetry) -> None:
         left: list[str] = []
-        telemetry.attach_many("h", ["a.b", "c.d"], fail)
+        telemetry.attach_many("h", ["a.b", "c.d"], fail, on_failure="detach")
         telemetry.attach(
             "f", FAILURE, lambda *_: left.extend(i.event for i in telemetry.list_handlers())
         )
@@ -145,7 +145,7 @@ class TestReport:
         execute({})
         execute({})
 
-        assert sorted(data["handler_id"] for _, data in failures) == [0, 1, 2]
+        assert sorted(data["handler_id"] for _, data in failures) == [0, 0, 1, 1, 2, 2]
 
     def test_handler_that_detaches_itself_and_fails_is_not_reported(
         self, telemetry: Telemetry, failures: list[Any]
@@ -154,7 +154,7 @@ class TestReport:
             telemetry.detach("h")
             raise Broken
 
-        telemetry.attach("h", "a.b", leave_and_fail)
+        telemetry.attach("h", "a.b", leave_and_fail, on_failure="detach")
         telemetry.execute("a.b", {})
 
         assert failures == []
@@ -167,7 +167,7 @@ class TestReport:
             telemetry.attach("h", "a.b", record)
             raise Broken
 
-        telemetry.attach("h", "a.b", replace_and_fail)
+        telemetry.attach("h", "a.b", replace_and_fail, on_failure="detach")
         telemetry.execute("a.b", {"n": 1})
         telemetry.execute("a.b", {"n": 2})
 
@@ -189,7 +189,7 @@ class TestLog:
         (line,) = caplog.records
         assert line.name == "heliograph"
         assert line.levelno == logging.ERROR
-        assert line.getMessage() == "handler ('module', 7) failed on a.b; it was detached"
+        assert line.getMessage().startswith("handler ('module', 7) failed on a.b; it stays")
         assert line.exc_info is not None
         assert isinstance(line.exc_info[1], Broken)
 
@@ -208,7 +208,7 @@ class TestLog:
         finally:
             logger.removeFilter(broken_filter)
 
-        assert telemetry.list_handlers() == []
+        assert [info.failures for info in telemetry.list_handlers()] == [1]
 
 
 class TestFailingFailureHandlers:
@@ -218,8 +218,8 @@ class TestFailingFailureHandlers:
         failures: list[Any],
         caplog: pytest.LogCaptureFixture,
     ) -> None:
-        telemetry.attach("f", FAILURE, fail)
-        telemetry.attach("h", "a.b", fail)
+        telemetry.attach("f", FAILURE, fail, on_failure="detach")
+        telemetry.attach("h", "a.b", fail, on_failure="detach")
 
         telemetry.execute("a.b", {})
 
@@ -378,7 +378,53 @@ class TestStackOverflow:
 
         assert any(isinstance(error.__cause__, Broken) for error in reached)
         assert [type(data["reason"]) for _, data in failures] == [Broken]
+        assert len(telemetry.list_handlers("a.b")) == 1
+
+    @pytest.mark.parametrize("frames_per_call", [0, 80])
+    @pytest.mark.parametrize("way", ["execute", "handle", "execute_many"])
+    def test_handler_that_triggers_itself_twice_is_detached_and_logged(
+        self, telemetry, failures, caplog, frames_per_call, way
+    ):
+        calls = count()
+        emit = {
+            "execute": lambda: telemetry.execute("a.b", {}),
+            "handle": lambda: telemetry.event("a.b").execute({}),
+            "execute_many": lambda: telemetry.event("a.b").execute_many([({}, {})]),
+        }[way]
+
+        def descend(more: int) -> None:
+            descend(more - 1) if more else emit()
+
+        def echo(*_: object) -> None:
+            number = next(calls)
+            if number == 0:
+                raise Broken  # its log message must not suppress the next one
+            if number > 5_000:
+                pytest.fail("the handler wasn't stopped")
+            if RECURSION_IS_UNLIMITED and number > 200:
+                raise RecursionError
+            descend(frames_per_call)
+            descend(frames_per_call)
+
+        telemetry.attach("h", "a.b", echo)
+        emit()
+        emit()
+
         assert telemetry.list_handlers("a.b") == []
+        assert [data["on_failure"] for _, data in failures] == ["keep", "detach"]
+        assert "detached" in caplog.messages[-1]
+
+    def test_handler_that_overflows_on_a_deep_value_stays_attached(self, telemetry, failures):
+        def measure_depth(value: list[Any]) -> int:
+            return 1 + measure_depth(value[0])
+
+        endless: list[Any] = []
+        endless.append(endless)
+        telemetry.attach("h", "a.b", lambda *_: measure_depth(endless))
+        telemetry.execute("a.b", {})
+
+        assert [type(data["reason"]) for _, data in failures] == [RecursionError]
+        assert len(telemetry.list_handlers("a.b")) == 1
 
 
 def test_failing_handler_of_the_failure_event_does_not_log_a_redacted_message(

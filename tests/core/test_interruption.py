@@ -224,7 +224,7 @@ def test_handler_that_fails_after_it_was_detached_is_not_reported() -> None:
         scenario.telemetry.detach("failing")
         raise RuntimeError
 
-    scenario.telemetry.attach("failing", "a.new", detach_and_fail)
+    scenario.telemetry.attach("failing", "a.new", detach_and_fail, on_failure="detach")
     scenario.attach("reporter", "telemetry.handler.failure")
 
     assert scenario.receivers(scenario.telemetry.execute, "a.new") == ["watcher"]

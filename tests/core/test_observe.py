@@ -156,13 +156,25 @@ class TestClosing:
 
 
 class TestFailing:
-    def test_failing_observer_is_detached_reported_and_logged(
+    def test_failing_observer_stays_attached_and_is_logged_for_the_original_event(
+        self, telemetry: Telemetry, failures: list[Any], caplog: pytest.LogCaptureFixture
+    ) -> None:
+        observation = telemetry.observe(lambda *_: 1 / 0)
+        for _ in range(3):
+            telemetry.execute("a.b", {})
+
+        assert not observation.closed
+        assert [data["event_name"] for _, data in failures] == 3 * ["a.b"]
+        (message,) = caplog.messages
+        assert "failed on a.b" in message
+
+    def test_failing_observer_can_be_detached_reported_and_logged(
         self, telemetry: Telemetry, failures: list[Any], caplog: pytest.LogCaptureFixture
     ) -> None:
         def fail(*_: object) -> None:
             raise RuntimeError("on purpose")
 
-        observation = telemetry.observe(fail)
+        observation = telemetry.observe(fail, on_failure="detach")
         telemetry.execute("a.b", {"count": 1}, {"who": "x"})
         telemetry.execute("a.b", {"count": 2})
 
@@ -223,9 +235,9 @@ class TestBadInput:
         with pytest.raises(TypeError, match="observer is a coroutine or generator function"):
             telemetry.observe(callback)
 
-    @pytest.mark.parametrize("policy", ["keep", "quarantine", None])
+    @pytest.mark.parametrize("policy", ["quarantine", None])
     def test_unknown_policy_is_rejected(self, telemetry: Telemetry, policy: Any) -> None:
-        with pytest.raises(ValueError, match="must be 'detach' or 'raise'"):
+        with pytest.raises(ValueError, match="must be 'keep', 'detach' or 'raise'"):
             telemetry.observe(print, on_failure=policy)
 
 
@@ -302,14 +314,14 @@ class TestFirstEvents:
         call("a.b", {}, {}, config)
         assert (seen, telemetry._router.table) == ([], {})
 
-    def test_failing_first_only_observer_is_closed(self, telemetry: Telemetry) -> None:
+    def test_failing_first_only_observer_stays_attached(self, telemetry: Telemetry) -> None:
         def fail(*_: object) -> None:
             raise ValueError
 
         observation = telemetry._observe_first(fail)
         telemetry.execute("a.b", {})
-        assert observation.closed
-        assert not telemetry.event("c.d").handlers
+        assert not observation.closed
+        assert telemetry.event("c.d").handlers
 
 
 class TestPassiveObservers:

@@ -73,7 +73,8 @@ class TestKeep:
             logged.append(len(caplog.records))
 
         assert logged == [1, 1, 1, 1, 2, 2, 2, 3]
-        assert caplog.records[0].getMessage() == "handler 'h' failed on a.b; it stays attached"
+        assert caplog.records[0].getMessage().startswith("handler 'h' failed on a.b")
+        assert "failure 8" in caplog.records[-1].getMessage()
 
     def test_log_throttling_is_per_handler(
         self, telemetry: Telemetry, flaky: Flaky, caplog: pytest.LogCaptureFixture

@@ -8,7 +8,7 @@ twice, with events emitted by name and through handles.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import pytest
 
@@ -30,7 +30,7 @@ def attach(name: str, *events: str) -> Step:
     return attach_acting(name, *events, act=lambda _: None)
 
 
-def attach_acting(name: str, *events: str, act: Step) -> Step:
+def attach_acting(name: str, *events: str, act: Step, **options: Any) -> Step:
     """Attach a handler that does something when it is called."""
 
     def step(scenario: Scenario) -> None:
@@ -38,16 +38,18 @@ def attach_acting(name: str, *events: str, act: Step) -> Step:
             scenario.calls.append((name, event))
             act(scenario)
 
-        scenario.telemetry.attach_many(name, events, handler)
+        scenario.telemetry.attach_many(name, events, handler, **options)
 
     return step
 
 
-def attach_failing(name: str, *events: str) -> Step:
-    def fail(_: Scenario) -> None:
-        raise RuntimeError(name)
+def fail(_: Scenario) -> None:
+    raise RuntimeError
 
-    return attach_acting(name, *events, act=fail)
+
+def attach_failing(name: str, *events: str) -> Step:
+    """Attach a failing handler with Erlang's failure policy."""
+    return attach_acting(name, *events, act=fail, on_failure="detach")
 
 
 def raises(error: type[Exception], step: Step) -> Step:
@@ -123,6 +125,12 @@ RULES = [
         [attach_failing("h", "a.b", "c.d"), execute("a.b"), execute("a.b"), execute("c.d")],
         [("h", "a.b")],
         [],
+    ),
+    Row(
+        "deviation: by default, a failure leaves a handler attached",
+        [attach_acting("h", "a.b", act=fail), execute("a.b"), execute("a.b")],
+        [("h", "a.b"), ("h", "a.b")],
+        [("h", "a.b")],
     ),
     Row(
         "a failure does not affect other handlers",

@@ -12,9 +12,10 @@ import inspect
 import pickle
 import sys
 from contextlib import suppress
+from contextvars import Context
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from functools import partial
+from functools import partial, wraps
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
@@ -376,6 +377,39 @@ def test_decorator_awaits_async_callables_and_marked_functions(backend: Backend)
             asyncio.run(backend.ship(function)())
 
     backend.assert_recorded(*[Outcome({}, failed=True)] * 3)
+
+
+def test_decorator_above_a_wrapper_covers_the_coroutine(backend: Backend) -> None:
+    async def deliver() -> None:
+        raise OSError("closed")
+
+    @backend.ship
+    @wraps(deliver)
+    def start() -> Any:
+        return deliver()
+
+    with pytest.raises(OSError, match="closed"):
+        asyncio.run(start())
+
+    backend.assert_recorded(Outcome({}, failed=True))
+
+
+def test_decorated_generator_keeps_its_children_in_other_contexts(backend: Backend) -> None:
+    @backend.ship
+    def deliver() -> Iterator[None]:
+        for _ in range(2):
+            with backend.ship():
+                pass
+            yield
+
+    steps = deliver()
+    for _ in range(3):
+        Context().run(next, steps, None)
+
+    backend.assert_recorded(*[Outcome({})] * 3)
+    if backend.exports:
+        *children, parent = backend.spans
+        assert [child.parent.span_id for child in children] == 2 * [parent.context.span_id]
 
 
 def test_handles_are_pickled_by_reference(backend: Backend) -> None:

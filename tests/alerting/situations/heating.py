@@ -179,8 +179,8 @@ async def alarm_spans_a_reload(world):
 
 
 # Handler IDs are unbounded, so only the log record has them.
-@fault("detached: event_name=modboss.read.stop.*OSError", within_minutes=3)
-async def audit_journal_is_detached(world):
+@fault("exception: event_name=modboss.read.stop.*OSError", within_minutes=3)
+async def audit_journal_fails(world):
     def write_journal(*_):
         if world.is_faulty:
             raise OSError(errno.ENOSPC, "No space left on device")
@@ -190,8 +190,7 @@ async def audit_journal_is_detached(world):
     world.resources.callback(heliograph.detach, "audit-journal")
     await start_site(world)
     await world.until(REPAIR_MINUTE)
-    heliograph.attach("audit-journal", "modboss.read.stop", write_journal)
-    assert len(failures) == 1
+    assert len(failures) > 1
 
 
 @healthy

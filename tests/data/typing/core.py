@@ -64,7 +64,7 @@ heliograph.execute("a.b", 1)  # error
 # Observing.
 assert_type(heliograph.observe(observer), Observation)
 heliograph.observe(handler)  # error
-heliograph.observe(observer, on_failure="keep")  # error
+heliograph.observe(observer, on_failure="quarantine")  # error
 with heliograph.observe(observer) as observation:
     assert_type(observation, Observation)
     assert_type(observation.closed, bool)

@@ -1,0 +1,244 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Spans around work that resumes after the call, possibly in another context.
+
+A span's start makes it current by setting context variables, such as that of
+OpenTelemetry. They are found by comparing the context before and after the start,
+and are carried to where the work resumes. The application's variables never are.
+
+Standalone modules contain this file as the body of a function. It must therefore
+run on Python 3.10, import only the standard library, and fit in 84 columns.
+"""
+
+# fmt: off
+import contextlib
+import contextvars as cv
+import sys
+import types
+import typing as t  # qualified names, which do not shadow a standalone module's
+from collections import abc
+
+Function = abc.Callable[..., t.Any]
+OpenSpan = abc.Callable[[], contextlib.AbstractContextManager[object]]
+Variables = abc.Sequence[cv.ContextVar[t.Any]]
+# Receives the variables that a span's start has set, and returns those to carry.
+SelectVariables = abc.Callable[[Variables], Variables]
+
+# A context has no ID, but a token is only accepted in the one that created it.
+_probe: t.Final = cv.ContextVar[None]("heliograph_context_probe")
+
+
+class _SpanVariables:
+    """The context variables of one span. Create it just before the span starts."""
+
+    _saved: cv.Context
+    _home_token: cv.Token[None]
+
+    def __init__(self) -> None:
+        self._before = cv.copy_context()
+        self._variables: Variables = ()
+        self._tokens: list[cv.Token[t.Any]] = []
+
+    def find(self, select: SelectVariables = tuple) -> bool:
+        """Find the variables to carry, and return whether there are any."""
+        before = self._before
+        self._variables = select([
+            variable
+            for variable, value in cv.copy_context().items()
+            if variable not in before or before[variable] is not value
+        ])
+        return bool(self._variables)
+
+    def mark_home(self) -> None:
+        """Remember the current context, in which `resume` has nothing to do."""
+        _probe.set(None)  # later probes then don't change the context
+        self._home_token = _probe.set(None)
+
+    def suspend(self) -> None:
+        """Save the variables at the end of a step, and undo `resume`."""
+        self._saved = cv.copy_context()
+        if self._tokens:
+            self.leave()
+
+    def resume(self) -> None:
+        """Restore the variables for a step, if it runs in another context."""
+        try:
+            _probe.reset(self._home_token)
+        except ValueError:
+            self.enter()
+        else:
+            self._home_token = _probe.set(None)
+
+    def withdraw(self) -> None:
+        """Save the variables, and give them their values from before the span."""
+        self._saved = cv.copy_context()
+        self._copy_values(self._before)
+
+    def enter(self) -> None:
+        """Give the variables their saved values."""
+        self._tokens = self._copy_values(self._saved)
+
+    def leave(self) -> None:
+        """Undo `enter`, if it was called."""
+        while self._tokens:
+            token = self._tokens.pop()
+            with contextlib.suppress(ValueError):  # the step was closed elsewhere
+                token.var.reset(token)
+
+    def _copy_values(self, source: cv.Context) -> list[cv.Token[t.Any]]:
+        tokens = []
+        for variable in self._variables:
+            with contextlib.suppress(LookupError):  # it has no value or default
+                tokens.append(variable.set(source.run(variable.get)))
+        return tokens
+
+
+class _PendingCoroutine:
+    """A coroutine that a synchronous wrapper has returned, and its open span."""
+
+    def __init__(
+        self,
+        coroutine: abc.Coroutine[t.Any, t.Any, t.Any],
+        span: contextlib.ExitStack,
+        variables: _SpanVariables,
+    ) -> None:
+        self._coroutine = coroutine
+        self._span = span
+        self._variables = variables
+        self._has_started = False
+        variables.withdraw()  # the caller may do other work before it awaits
+
+    async def run(self) -> t.Any:
+        self._has_started = True
+        self._variables.enter()
+        try:
+            with self._span:
+                return await self._coroutine
+        finally:
+            self._variables.leave()
+
+    def __del__(self) -> None:
+        # If `run` is closed or canceled before it starts, none of its code runs.
+        if not self._has_started:
+            self._coroutine.close()
+            self._variables.enter()
+            self._span.close()
+            self._variables.leave()
+
+
+def wrap_coroutine_wrapper(call: Function, open_span: OpenSpan) -> Function:
+    """Wrap a synchronous function. A coroutine that it returns extends the span."""
+
+    def run_wrapper(*args: t.Any, **kwargs: t.Any) -> t.Any:
+        variables = _SpanVariables()
+        with contextlib.ExitStack() as stack:
+            stack.enter_context(open_span())
+            variables.find()
+            result = call(*args, **kwargs)
+            if type(result) is not types.CoroutineType:  # a task must remain a task
+                return result
+            pending = _PendingCoroutine(result, stack.pop_all(), variables)
+            extended: t.Any = pending.run()
+            extended.__name__ = result.__name__
+            extended.__qualname__ = result.__qualname__
+            return extended
+
+    return run_wrapper
+
+
+def wrap_generator(
+    call: Function, open_span: OpenSpan, select: SelectVariables = tuple
+) -> Function:
+    """Wrap a generator function in a span that follows its steps."""
+
+    def run_generator(*args: t.Any, **kwargs: t.Any) -> t.Any:
+        variables = _SpanVariables()
+        try:
+            with open_span():
+                if not variables.find(select):  # faster, and nothing is lost
+                    return (yield from call(*args, **kwargs))
+                variables.mark_home()
+                return (yield from _follow_steps(call(*args, **kwargs), variables))
+        finally:
+            variables.leave()
+
+    return run_generator
+
+
+def _follow_steps(inner: t.Any, variables: _SpanVariables) -> t.Any:
+    """Delegate to a generator like `yield from`, and suspend between its steps."""
+    advance = inner.send
+    # Unlike a variable, the list hands a value over without keeping it alive.
+    passed: list[t.Any] = [None]
+    while True:
+        try:
+            passed.append(advance(passed.pop()))
+        except StopIteration as stop:
+            return stop.value
+        variables.suspend()
+        try:
+            passed.append((yield passed.pop()))
+            advance = inner.send
+        except GeneratorExit:
+            variables.resume()
+            inner.close()
+            raise
+        except BaseException as thrown:  # noqa: BLE001 - forwarded to `inner`
+            passed.append(thrown)
+            advance = inner.throw
+        variables.resume()
+
+
+def wrap_async_generator(
+    call: Function, open_span: OpenSpan, select: SelectVariables = tuple
+) -> Function:
+    """Wrap an async generator function in a span that follows its steps."""
+
+    async def run_async_generator(*args: t.Any, **kwargs: t.Any) -> t.Any:
+        # Python has no `async yield from`, so forward each method by hand.
+        variables = _SpanVariables()
+        try:
+            with open_span():
+                is_carried = variables.find(select)
+                if is_carried:
+                    variables.mark_home()
+                inner = call(*args, **kwargs)
+                try:
+                    step = _start_untracked(inner)
+                    while True:
+                        try:
+                            value = await step
+                        except StopAsyncIteration:
+                            return
+                        if is_carried:
+                            variables.suspend()
+                        try:
+                            sent = yield value
+                        except GeneratorExit:
+                            raise
+                        except BaseException as thrown:  # noqa: BLE001 - forwarded
+                            step = inner.athrow(thrown)
+                        else:
+                            step = inner.asend(sent)
+                        finally:
+                            if is_carried:
+                                variables.resume()
+                finally:
+                    await inner.aclose()
+        finally:
+            variables.leave()
+
+    return run_async_generator
+
+
+def _start_untracked(inner: abc.AsyncIterator[t.Any]) -> abc.Awaitable[t.Any]:
+    """Start an async generator without registering it with the event loop.
+
+    Its wrapper is responsible for closing it. If the loop tracked both, it would
+    close them concurrently at shutdown, and one of the `aclose` calls would fail.
+    """
+    hooks = sys.get_asyncgen_hooks()
+    try:
+        sys.set_asyncgen_hooks(None, lambda _: None)
+        return inner.__anext__()
+    finally:
+        sys.set_asyncgen_hooks(*hooks)
