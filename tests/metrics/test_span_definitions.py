@@ -54,13 +54,12 @@ def test_other_measurements_and_units_are_unchanged(telemetry, caplog, options):
     assert caplog.records == []
 
 
-def test_duration_of_an_event_name_is_unchanged_and_warns_once(telemetry, caplog):
-    for _ in range(2):
-        definition = metrics.sum("mill.named.duration", event="mill.grind.stop", unit="s")
-
-    assert record(telemetry, definition, {"duration": 3}) == 3
-    [warning] = caplog.messages
-    assert "measurement_unit" in warning
+@pytest.mark.parametrize(
+    "event", ["mill.grind.stop", "mill.grind.exception", SIFT.stop, [GRIND, "mill.sift.stop"]]
+)
+def test_duration_of_an_event_name_needs_a_measurement_unit(event):
+    with pytest.raises(metrics.DefinitionError, match="measurement_unit"):
+        metrics.sum("mill.named.duration", event=event, unit="s")
 
 
 @pytest.mark.parametrize("kind", KINDS)
