@@ -173,6 +173,14 @@ class TestReading:
         assert "a.*" in events
         assert "a.c" not in events
 
+    def test_count_accepts_a_name_a_pattern_a_handle_or_a_snapshot(self, telemetry):
+        events = capture_events(telemetry, "a.b", "a.c", "a.b")
+
+        assert events.count("a.b") == events.count(telemetry.event("a.b")) == 2
+        assert events.count("a.*") == 3
+        assert events.count("a.d") == 0
+        assert events.count(events[1]) == 1
+
     def test_names_are_in_order_and_repeated(self, telemetry: Telemetry) -> None:
         assert capture_events(telemetry, "b", "a", "b").names == ["b", "a", "b"]
 
