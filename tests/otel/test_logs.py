@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
@@ -15,7 +16,9 @@ from heliograph.apps.collect.model import Batch
 from heliograph.apps.collect.printed_views import json_objects
 from heliograph.apps.collect.terminal_text import log_line
 from heliograph.apps.page import panel_data
+from heliograph.catalog import load
 from heliograph.otel.recording.sdk_names import LogRecordLimits, SeverityNumber
+from heliograph.testing import frozen_clock
 from tests.otel.bridge_harness import BridgeHarness
 from tests.support.bakery import bakery_catalog
 from tests.support.collectors import FakeCollector
@@ -118,6 +121,7 @@ def test_stacktrace_is_exported_without_an_exception(harness: BridgeHarness) -> 
     seen: list[Any] = []
     harness.telemetry.attach("keeps", "telemetry.handler.failure", lambda *args: seen.append(args))
     harness.telemetry.execute("bakery.tick", {})
+    harness.telemetry.detach("fails")
     harness.telemetry.detach("keeps")
     stacktrace = seen[0][2]["stacktrace"]
 
@@ -128,6 +132,35 @@ def test_stacktrace_is_exported_without_an_exception(harness: BridgeHarness) -> 
     attributes = dict(only(harness).log_record.attributes)
     assert set(attributes) == {"exception.stacktrace"}
     assert "1 / 0" in attributes["exception.stacktrace"]
+
+
+def test_handler_failures_are_all_counted_but_only_ten_a_minute_are_exported(collector):
+    def fail(_event, _measurements, metadata, _config):
+        raise metadata["error"]
+
+    def emit(error, times):
+        for _ in range(times):
+            app.telemetry.execute("mill.tick", {}, {"error": error})
+
+    with exporting(collector, load("heliograph")) as app, frozen_clock() as clock:
+        app.telemetry.attach("first", "mill.tick", fail)
+        emit(KeyError, 300)
+        emit(OSError, 1)
+        app.telemetry.attach("second", "mill.tick", fail)
+        emit(KeyError, 1)
+        app.telemetry.detach("second")
+        clock.advance(60)
+        emit(KeyError, 1)
+
+    records = [record.attributes for record in collector.logs]
+    assert Counter((each["heliograph.handler.id"], each["exception.type"]) for each in records) == {
+        ("first", "KeyError"): 11,
+        ("first", "OSError"): 1,
+        ("second", "KeyError"): 1,
+    }
+    assert (
+        sum(point.value for point in collector.metric("heliograph.handler.failures").points) == 304
+    )
 
 
 def test_long_message_and_stacktrace_are_truncated_and_flagged(harness: BridgeHarness) -> None:

@@ -5,8 +5,14 @@ from __future__ import annotations
 
 import json
 import logging
+import multiprocessing
+import pickle
+import queue
+import socket
 from collections import Counter
 from collections.abc import Iterator
+from contextlib import closing
+from logging.handlers import BufferingHandler, QueueHandler, SocketHandler
 from typing import Any
 
 import pytest
@@ -18,6 +24,7 @@ from heliograph.otel.auto_instrumentation.logging_records import LoggingRecords
 from heliograph.otel.logs import OwnLogging
 from heliograph.otel.recording.attributes import AttributeLimits
 from heliograph.otel.recording.bound_fields import BoundFields
+from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
 @pytest.fixture
@@ -214,6 +221,71 @@ def test_dictionary_without_a_message_has_no_secrets_in_the_body(
     log.info({"user": {"id": 7, "password": "opensesame"}, "url": "https://ada:opensesame@quay/"})
     assert "'id': 7" in exported[0].body
     assert "opensesame" not in exported[0].body
+
+
+def forward_through_queue(log: logging.Logger) -> logging.LogRecord:
+    with closing(multiprocessing.get_context("spawn").Queue()) as records:
+        log.addHandler(QueueHandler(records))
+        log.error("forwarded")
+        return records.get(timeout=WAIT_TIMEOUT_S)
+
+
+def forward_through_socket(log: logging.Logger) -> logging.LogRecord:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        with closing(SocketHandler(*server.getsockname())) as handler:
+            log.addHandler(handler)
+            log.error("forwarded")
+        connection, _ = server.accept()
+        with connection, connection.makefile("rb") as stream:
+            stream.read(4)  # the length
+            return logging.makeLogRecord(pickle.load(stream))
+
+
+@pytest.mark.parametrize("forward", [forward_through_queue, forward_through_socket])
+def test_forwarded_record_is_exported_once_and_reaches_the_handlers(exported, log, forward):
+    receiver = isolated_logger()
+    receiver.addHandler(received := BufferingHandler(10))
+
+    receiver.handle(forward(log))
+
+    assert [each.body for each in exported] == ["forwarded"]
+    (record,) = received.buffer
+    assert not [name for name in vars(record) if name.startswith("_")]
+
+
+def test_forwarded_record_is_exported_by_the_receiver_if_the_sender_does_not(log, request):
+    record = forward_through_socket(log)
+    exported = request.getfixturevalue("exported")
+
+    isolated_logger().handle(record)
+
+    assert [each.body for each in exported] == ["forwarded"]
+
+
+def test_local_handlers_do_not_see_the_mark_of_an_exported_record(exported, log):
+    local = queue.SimpleQueue()
+    log.parent = isolated_logger()
+    log.parent.addHandler(QueueHandler(local))
+
+    forward_through_socket(log)
+
+    assert not [name for name in vars(local.get()) if name.startswith("_")]
+
+
+@pytest.mark.parametrize(("limit", "kept"), [(128, 128), (256, 134)])
+def test_record_with_too_many_fields_keeps_its_exception_and_counts_the_rest(
+    log, monkeypatch, request, limit, kept
+):
+    monkeypatch.setenv("OTEL_ATTRIBUTE_COUNT_LIMIT", str(limit))
+    exported = request.getfixturevalue("exported")
+
+    log.error("failed", exc_info=KeyError("a"), extra={f"field_{n}": n for n in range(200)})
+
+    (record,) = exported
+    assert record.attributes["exception.type"] == "KeyError"
+    assert {"exception.message", "exception.stacktrace"} <= record.attributes.keys()
+    assert len(record.attributes) == kept
+    assert record.attributes.dropped == 206 - kept  # 3 for the code, and 3 for the exception
 
 
 def test_record_from_a_socket_keeps_its_stack_trace(
