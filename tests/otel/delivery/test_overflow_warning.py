@@ -18,6 +18,7 @@ from heliograph.testing import FrozenClock
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import unreachable_endpoint
 from tests.support.scripted_collector import Response
+from tests.support.sdk_exporters import RecordingExporter, install_exporter
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
@@ -71,6 +72,23 @@ def test_full_disk_buffer_causes_a_warning(start_export, telemetry, tmp_path, ca
     wait_until(overflow)
 
     assert "the disk buffer is full" in overflow_warnings(caplog)[0]
+
+
+@pytest.mark.medium
+def test_slow_additional_exporter_causes_a_warning(
+    start_export, telemetry, receiver, tmp_path, monkeypatch, caplog
+):
+    release = threading.Event()
+    exporter = RecordingExporter(lambda _: release.wait(WAIT_TIMEOUT_S) and None)
+    install_exporter(lambda: exporter, tmp_path, monkeypatch)
+    monkeypatch.setenv("OTEL_TRACES_EXPORTER", "otlp,vendor")
+    start_export(receiver, bakery_catalog(), signals=["traces"], queue_size=8, batch_size=2)
+    bake_without_blocking(telemetry, 20)
+
+    release.set()
+    wait_until(lambda: "Dropping traces for vendor" in caplog.text)
+
+    assert sum("vendor" in warning for warning in overflow_warnings(caplog)) == 1
 
 
 def test_warning_is_only_repeated_after_a_minute_without_drops(monkeypatch, caplog):
