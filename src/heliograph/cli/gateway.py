@@ -289,12 +289,18 @@ def _validate_config(config: GatewayConfig, output: Output) -> None:
     messages = warnings(config)
     if output.json:
         document = {"devices": sorted(config.devices), "mappings": mappings, "warnings": messages}
-        output.document(document)
+        output.document({**document, "mistakes": dict(config.mistakes)})
     else:
+        # They don't fail the check, because a service runs it before it starts the gateway.
+        for mistake in config.mistakes.values():
+            output.note(f"{config.path}: mistake: {mistake}")
         for message in messages:
             output.note(f"{config.path}: warning: {message}")
         summary = f"{plural(len(config.devices), 'device')} with {plural(mappings, 'mapping')}"
-        output.note(f"{config.path}: {summary}; no errors")
+        result = "no errors"
+        if config.mistakes:
+            result = f"{plural(len(config.mistakes), 'mistake')}, but the rest can run"
+        output.note(f"{config.path}: {summary}; {result}")
 
 
 def _print_summary(output: Output, instance: Gateway) -> None:

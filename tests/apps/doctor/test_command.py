@@ -71,14 +71,14 @@ def test_warnings_and_incomplete_checks_are_counted_but_exit_with_0(
 ) -> None:
     (workdir / "boiler.yaml").write_text("coils: {reset: {address: 7, mode: w}}")
     entry = boiler_at(f"tcp://127.0.0.1:{free_port()}")["boiler"]
-    write_config(workdir, devices={"boiler": entry, "duplicate": entry})
+    write_config(workdir, devices={"boiler": entry, "other": {**entry, "unit": 2, "timeout": 500}})
 
     result = run_cli("doctor", "gateway.yaml")
     findings = run_cli_json("doctor", "gateway.yaml")["findings"]
 
     assert result.exit_code == ExitCode.OK
     assert result.stderr == "0 errors; 1 warning; 2 checks not completed\n"
-    assert "-\tsetting\tgateway.yaml\tboiler and duplicate have the same address" in result.stdout
+    assert "-\tsetting\tgateway.yaml\tother waits 500 s" in result.stdout
     assert "?\tdevice\tboiler at " in result.stdout
     assert [finding["status"] for finding in findings if not finding["checked"]] == ["absent"] * 2
 

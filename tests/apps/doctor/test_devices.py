@@ -89,7 +89,7 @@ class TestDirectRead:
     def test_connect_delay_of_any_device_at_the_address_applies(
         self, tmp_path: Path, boiler_url
     ) -> None:
-        first = boiler_at(boiler_url, connect_delay=0.2)["boiler"]
+        first = boiler_at(boiler_url, connect_delay=0.2, schema="./boiler.yaml")["boiler"]
 
         _, finding = diagnose(tmp_path, "device", devices={"first": first, **boiler_at(boiler_url)})
 

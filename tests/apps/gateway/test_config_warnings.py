@@ -19,12 +19,8 @@ holding_registers:
   level: {address: 1, codec: int16}
   state: {address: 2, enum: {0: idle, 1: running}, mode: rw}
   label: {address: 3, count: 4, codec: text}
-  seconds: {address: 7, codec: uint16, unit: s, mode: rw}
-  minutes: {address: 8, codec: uint16, unit: min, mode: rw}
-  coarse: {address: 9, codec: uint16, unit: s, scale: 60, mode: w}
   total: {add: [speed, level]}
 """
-LEASE = "writes: {speed: {safe: 0, for: %s, timer: %s}}"
 CLUSTER = "cluster: {name: a@b, listen: '127.0.0.1:80', %s}"
 MQTT = "mqtt: {broker: 'mqtts://127.0.0.1'%s}"
 
@@ -55,10 +51,7 @@ def two_pumps(first: str, second: str) -> str:
 @pytest.mark.parametrize(
     ("text", "expected"),
     [
-        (pump("groups: {g: {names: [speed]}}, alarms: {level: {above: 8}}"), "level of a is not p"),
         (pump("groups: {g: {names: [speed]}}, ignore: {level: {above: 8}}"), "`ignore` has no"),
-        (pump("alarms: {level: {above: 8}}, ignore: {level: {above: 8}}"), "ignored above 8"),
-        (pump("alarms: {level: {below: 1}}, ignore: {level: {below: 2}}"), "ignored below 2"),
         (pump("groups: {g: {dead_bands: {state: 1}}}"), "state of a is not numeric"),
         (pump("groups: {g: {dead_bands: {label: 1}}}"), "label of a is not numeric"),
         (pump("groups: {g: {every: 5 min, dead_bands: {level: 1}}}"), "the dead bands"),
@@ -67,11 +60,6 @@ def two_pumps(first: str, second: str) -> str:
         (pump("groups: {g: {names: [level], log: false}}"), "`log` has no effect"),
         (pump("ignore: {label: {above: 8}}"), "label of a is a string"),
         (pump("writes: {state: {maximum: 1}}"), "state of a is not numeric"),
-        (pump(LEASE % ("1 d", "seconds")), "can't hold 86400 s"),
-        (pump(LEASE % ("20 s", "coarse")), "set to 0"),
-        (pump(LEASE % ("80 s", "coarse")), "expires after 60 s"),
-        (pump(LEASE % ("1 min", "minutes")), "has the unit 'min'"),
-        (pump(LEASE % ("1 min", "speed")), "is the value itself"),
         (pump("groups: {g: {dead_bands: {level: 1}}, h: {every: 5}}"), "group h exports every"),
         (pump("spacing: 50"), "`spacing` is 50 s"),
         (pump("timeout: 1000"), "`timeout: 1000 ms`"),
@@ -120,7 +108,6 @@ def test_ineffective_combination_is_reported(text: str, expected: str) -> None:
         two_pumps("'tcp://h?timeout=1', connect_delay: 1", "'tcp://H:502'"),
         two_pumps(*["'tcp://h', serve: [{listen: '127.0.0.1:5020'}]"] * 2),
         pump("groups: {g: {dead_bands: {level: 1}}, h: {names: [speed]}}"),
-        pump(LEASE % ("1 h", "seconds")),
         pump("groups: {g: {names: [total]}}, ignore: {level: {above: 8}}"),
         pump() + CLUSTER % "tls: {certificate: secret, ca_file: secret}",
         pump("writes: {speed: {}}") + MQTT % "",
@@ -135,14 +122,6 @@ def test_ineffective_combination_is_reported(text: str, expected: str) -> None:
 )
 def test_effective_combination_is_not_reported(text: str) -> None:
     assert warnings_for(text) == []
-
-
-def test_unpolled_limit_from_the_device_file_is_reported() -> None:
-    Path("pump.yaml").write_text(PUMP_FILE.replace("codec: int16", "codec: int16, alarm_above: 8"))
-
-    [message] = warnings_for(pump("groups: {g: {names: [speed]}}"))
-
-    assert message.startswith("level of a is not polled")
 
 
 def test_bits_that_are_too_many_to_export_are_reported() -> None:
@@ -172,21 +151,6 @@ class Fan(Schema):
 
 def test_custom_codec_that_fails_on_zeros_is_not_reported() -> None:
     assert warnings_for(pump("writes: {level: {}}", f"'{__name__}:Fan'")) == []
-
-
-def test_meter_reports_only_served_values_with_incompatible_units() -> None:
-    Path("inverter.yaml").write_text(
-        "input_registers:\n"
-        "  active_power: {address: 0, unit: '%'}\n"
-        "  grid_active_power: {address: 1, unit: kW}\n"
-        "  grid_energy_import: {address: 2, unit: kW}\n"
-        "  grid_temperature: {address: 3, unit: K}\n"
-    )
-    serve = "serve: [{listen: '127.0.0.1:5020', as: eastron/sdm630}]"
-
-    _missing_values, message = warnings_for(pump(serve, "inverter.yaml"))
-
-    assert message.startswith("grid_energy_import of a has the unit 'kW'")
 
 
 @pytest.mark.medium

@@ -22,11 +22,15 @@ async def test_reload_replaces_the_connection_that_a_misconfigured_device_opened
 ) -> None:
     async with serve_device(tmp_path, SCHEMA, **SETTINGS) as (_, config):
         devices = config["devices"]
-        devices["boiler"] = {**devices["pump"], "address": f"rtu+{devices['pump']['address']}"}
+        devices["boiler"] = {
+            **devices["pump"],
+            "address": f"rtu+{devices['pump']['address']}",
+            "unit": 2,
+        }
         async with run_gateway(tmp_path, config) as gateway:
             await gateway.wait_for_device("pump", "failing")
             if change == "corrected":
-                devices["boiler"] = devices["pump"]
+                devices["boiler"] = {**devices["pump"], "schema": "pump.yaml"}
             else:
                 del devices["boiler"]
             gateway.reload()

@@ -203,22 +203,37 @@ def test_huge_header_is_rejected_quickly(tmp_path: Path) -> None:
     assert time.process_time() - began < 10
 
 
+def load_scaled(directory: Path, title: str, scale: str) -> type[Schema]:
+    path = directory / "meter.csv"
+    path.write_text(f"{title}\nname;type;address;codec;scale\nv;input_register;1;uint16;{scale}\n")
+    return Schema.from_file(path)
+
+
 @pytest.mark.parametrize(
-    ("title", "scale", "warning"),
+    ("title", "scale", "advice"),
     [
         ("Word order: little", "1", "write word_order;VALUE"),
         ("WordOrder;little", "1", "write word_order;VALUE"),
         ("byte_order = little # see the manual, page 12", "1", "write byte_order;VALUE"),
-        ("Connection box", "30.000", "30.000 is read as 30"),
-        ("Connection box", "0.001", None),
+        ("Connection box", "1.852", "meter.csv:3: .*write 1,852 or 1852"),
     ],
 )
-def test_ambiguous_title_or_number_logs_a_warning(
-    title: str, scale: str, warning: str | None, tmp_path: Path, caplog: pytest.LogCaptureFixture
+def test_ambiguous_title_or_number_is_rejected(
+    title: str, scale: str, advice: str, tmp_path: Path
 ) -> None:
-    path = tmp_path / "meter.csv"
-    path.write_text(f"{title}\nname;type;address;codec;scale\nv;input_register;1;uint32;{scale}\n")
+    with pytest.raises(SchemaError, match=advice):
+        load_scaled(tmp_path, title, scale)
 
-    Schema.from_file(path)
 
-    assert (warning in caplog.text) if warning else not caplog.messages
+@pytest.mark.parametrize(
+    ("title", "scale", "expected"),
+    [
+        ("# Word order: little", "1,852", 1.852),
+        ('"# Word order; see the manual"', "1852", 1852),
+        ("Connection box", "0.001", 0.001),
+    ],
+)
+def test_unambiguous_title_and_number_load(
+    title: str, scale: str, expected: float, tmp_path: Path
+) -> None:
+    assert load_scaled(tmp_path, title, scale).mappings["v"].decode([1]) == expected

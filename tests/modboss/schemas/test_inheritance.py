@@ -11,6 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.modboss import Schema, SchemaError, input_register, read
+from heliograph.modboss.schemas.likely_mistakes import tolerate_ambiguities
 
 LOW_WORD_FIRST = [1500, 0]
 HIGH_WORD_FIRST = [0, 1500]
@@ -78,17 +79,19 @@ def test_field_decodes_the_same_wherever_it_is_inherited_or_reused(
     else:
         origin = derive(Schema, body={"value": input_register(10, codec)}, **settings)
     other = derive(Schema, body={"other": input_register(50, "uint32")}, **other_settings)
-    borrower = derive(Schema, body={"value": origin.value}, **other_settings)
+    with tolerate_ambiguities():  # a default that doesn't reach a field is otherwise rejected
+        borrower = derive(Schema, body={"value": origin.value}, **other_settings)
+        schemas = (
+            derive(origin),
+            derive(origin, other),
+            derive(other, origin),
+            derive(derive(other, origin)),
+            borrower,
+            derive(borrower),
+            derive(other, body={"value": borrower.value}),
+        )
 
-    for schema in (
-        derive(origin),
-        derive(origin, other),
-        derive(other, origin),
-        derive(derive(other, origin)),
-        borrower,
-        derive(borrower),
-        derive(other, body={"value": borrower.value}),
-    ):
+    for schema in schemas:
         assert schema.mappings["value"].addresses == origin.mappings["value"].addresses
         assert repr(decode(schema, "value", registers)) == repr(decode(origin, "value", registers))
 
@@ -239,10 +242,11 @@ def test_connection_defaults_and_notes_follow_the_mro() -> None:
 # -- Warnings -------------------------------------------------------------------------------------
 
 
-def test_default_that_misses_a_field_of_another_base_is_logged(caplog: Any) -> None:
-    derive(Battery, Meter)
+def test_default_that_misses_a_field_of_another_base_is_rejected() -> None:
+    with pytest.raises(SchemaError) as raised:
+        derive(Battery, Meter)
 
-    [message] = caplog.messages
+    message = str(raised.value)
     assert "word_order" in message
     assert "power" in message
     assert "legacy" not in message
@@ -256,12 +260,9 @@ def test_default_that_makes_no_difference_is_not_logged(caplog: Any) -> None:
     assert not caplog.messages
 
 
-def test_new_field_that_loses_the_numbering_of_a_base_is_logged(caplog: Any) -> None:
-    variant = derive(derive(Battery), body={"charge": input_register(21, "uint16")})
-
-    assert variant.mappings["charge"].starting_address == 21
-    [message] = caplog.messages
-    assert "first_address=1 of Battery" in message
+def test_new_field_that_loses_the_numbering_of_a_base_is_rejected() -> None:
+    with pytest.raises(SchemaError, match="first_address=1 of Battery"):
+        derive(derive(Battery), body={"charge": input_register(21, "uint16")})
 
 
 @pytest.mark.parametrize("first_address", [0, 1])

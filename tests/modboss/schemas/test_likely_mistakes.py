@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Valid definitions that are probably mistakes are accepted with a warning."""
+"""An ambiguous definition is an error, and the spelling that its message names loads."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from typing import Any
 
 import pytest
 
-from heliograph.modboss import Schema
+from heliograph.modboss import Schema, SchemaError, input_register
 from heliograph.modboss.codecs import array
+from heliograph.modboss.schemas.likely_mistakes import tolerate_ambiguities
+from heliograph.modboss.schemas.schema import tolerated_ambiguities
 from tests.modboss.support import write_file
 
 LOW_BYTE = {"codec": "uint8", "mode": "rw"}
@@ -26,26 +28,69 @@ def build_schema(mappings: list[dict[str, Any]], **options: Any) -> type[Schema]
 
 
 @pytest.mark.parametrize(
-    ("mappings", "term"),
+    ("mappings", "advice", "corrected"),
     [
-        ([LOW_BYTE, HIGH_BYTE], "clears 'm1'"),
-        ([{"codec": "int24", "mode": "w"}, {"bit": 15}], "clears 'm1'"),
-        ([{"bits": {"stage": (0, 3)}, "mode": "rw"}, {"bit": 4}], "clears 'm1'"),
-        ([{"enum": {0: "off"}, **LOW_BYTE}, HIGH_BYTE], "clears 'm1'"),
-        ([{"codec": "uint16", "multiply_by": 10}], "use scale"),
-        ([{"codec": "uint16", "scale_factor": 5}], "use scale"),
-        ([{"codec": "uint16", "unit": "0.1V"}], "set scale to 0.1"),
-        ([{**AMBIGUOUS_NAMES, "mode": "rw"}], "distinct names"),
-        ([{"codec": "int16[3]", "scale_factor": 8}], "elements separately"),
+        ([LOW_BYTE, HIGH_BYTE], "bit=(0, 7)", [{"bit": (0, 7), "mode": "rw"}, HIGH_BYTE]),
+        (
+            [{**LOW_BYTE, "mode": "w"}, HIGH_BYTE],
+            "uint16",
+            [{"codec": "uint16", "mode": "w"}, HIGH_BYTE],
+        ),
+        (
+            [{"codec": "int24", "mode": "w"}, {"bit": 15}],
+            "whole register",
+            [{"codec": "int32", "mode": "w"}, {"bit": 15}],
+        ),
+        (
+            [{"bits": {"stage": (0, 3)}, "mode": "rw"}, {"bit": 4}],
+            "bit range",
+            [{"bit": (0, 3), "mode": "rw"}, {"bit": 4}],
+        ),
+        (
+            [{"enum": {0: "off"}, **LOW_BYTE}, HIGH_BYTE],
+            "bit range",
+            [{"enum": {0: "off"}, "bit": (0, 7), "mode": "rw"}, HIGH_BYTE],
+        ),
+        (
+            [{"codec": "uint16", "multiply_by": 10}],
+            "by name",
+            [{"codec": "uint16", "multiply_by": "m1"}, {"address": 10}],
+        ),
+        ([{"codec": "uint16", "scale_factor": 5}], "use scale", [{"codec": "uint16", "scale": 5}]),
+        ([{**AMBIGUOUS_NAMES, "mode": "rw"}], "mode 'r'", [AMBIGUOUS_NAMES]),
+        (
+            [{"codec": "int16[3]", "scale_factor": 8}],
+            "elements separately",
+            [{"address": address, "codec": "int16", "scale_factor": 8} for address in (5, 6, 7)],
+        ),
+        (
+            [{"codec": "date", "missing": "never"}],
+            "such as 0",
+            [{"codec": "date", "missing": 0}],
+        ),
     ],
     ids=repr,
 )
-def test_likely_mistake_is_logged_once(mappings: Any, term: str, caplog: Any) -> None:
-    schema = build_schema(mappings)
+def test_ambiguous_definition_names_a_spelling_that_loads(
+    mappings: Any, advice: str, corrected: Any
+) -> None:
+    with pytest.raises(SchemaError) as raised:
+        build_schema(mappings)
+
+    [fault] = raised.value.faults
+    assert (fault.code, fault.mapping) == ("ambiguous_definition", "m0")
+    assert advice in fault.text
+    assert len(build_schema(corrected).mappings) == len(corrected)
+
+
+def test_factor_in_a_unit_is_only_logged(caplog: Any) -> None:
+    """The importers of earlier releases generated such units, and the reading is true in them."""
+    schema = build_schema([{"codec": "uint16", "unit": "0.1 V"}])
     schema.from_mappings("Variant", [])
 
     [message] = caplog.messages
-    assert term in message
+    assert "set scale to 0.1" in message
+    assert schema.mappings["m0"].decode([2305]) == 2305
 
 
 @pytest.mark.parametrize(
@@ -67,28 +112,54 @@ def test_correct_definition_is_not_logged(mappings: Any, caplog: Any) -> None:
     assert not caplog.messages
 
 
-def test_warning_has_the_line_and_the_address_as_written(tmp_path: Path, caplog: Any) -> None:
+def test_error_has_the_line_and_the_address_as_written(tmp_path: Path) -> None:
     text = "first_address: 1\ninput_registers:\n  power: {address: 1, multiply_by: 10}\n"
 
-    Schema.from_file(write_file(tmp_path, "meter.yaml", text))
+    with pytest.raises(SchemaError, match=r"meter\.yaml:3: .*multiply_by is 10"):
+        Schema.from_file(write_file(tmp_path, "meter.yaml", text))
 
-    assert "meter.yaml:3" in caplog.text
-    assert "multiply_by is 10" in caplog.text
+
+def test_array_object_that_ignores_the_word_order_of_the_schema_is_rejected() -> None:
+    with pytest.raises(SchemaError, match="pass word_order"):
+        build_schema([{"codec": array("uint32", 2)}], word_order="little")
 
 
 @pytest.mark.parametrize(
-    ("element", "options", "schema_order", "warns"),
+    ("element", "options", "schema_order"),
     [
-        ("uint32", {}, "little", True),
-        ("uint32", {}, "big", False),
-        ("uint32", {"word_order": "big"}, "little", False),
-        ("uint16", {}, "little", False),
-        ("date", {}, "little", False),
+        ("uint32", {}, "big"),
+        ("uint32", {"word_order": "big"}, "little"),
+        ("uint16", {}, "little"),
+        ("date", {}, "little"),
     ],
 )
-def test_array_object_warns_if_it_ignores_the_word_order_of_the_schema(
-    element: str, options: dict[str, Any], schema_order: str, warns: bool, caplog: Any
+def test_array_object_whose_word_order_is_clear_loads(
+    element: str, options: dict[str, Any], schema_order: str
 ) -> None:
-    build_schema([{"codec": array(element, 2, **options)}], word_order=schema_order)
+    schema = build_schema([{"codec": array(element, 2, **options)}], word_order=schema_order)
 
-    assert ("pass word_order" in caplog.text) == warns
+    assert "m0" in schema.mappings
+
+
+def test_tolerated_ambiguity_extends_to_schemas_that_inherit_or_reuse_a_field() -> None:
+    with tolerate_ambiguities():
+
+        class Tank(Schema):
+            level = input_register(0, "uint16", multiply_by=10)
+
+        class Variant(Tank):
+            pass
+
+        class Borrower(Schema):
+            depth = Tank.level
+
+        unrelated = build_schema([LOW_BYTE])
+
+    for schema in (Tank, Variant, Borrower):
+        assert [fault.mapping for fault in tolerated_ambiguities(schema)] == ["level"]
+    assert tolerated_ambiguities(unrelated) == ()
+
+
+def test_other_errors_are_not_tolerated() -> None:
+    with tolerate_ambiguities(), pytest.raises(SchemaError, match="mode"):
+        build_schema([{"mode": "x"}])

@@ -82,12 +82,11 @@ def test_factor_register_has_the_byte_order_of_the_schema(
 @pytest.mark.parametrize(
     "options", [{"multiply_by": "ratio"}, {"negative_if": "ratio"}, {"codec": "uint32", "scale": 2}]
 )
-def test_option_without_effect_on_a_sum_is_logged(
-    options: dict[str, Any], caplog: pytest.LogCaptureFixture
-) -> None:
-    create_schema({"l1": {"address": 0}, "ratio": {"address": 1}, "sum": {"add": "l1", **options}})
+def test_option_without_effect_on_a_sum_is_rejected(options: dict[str, Any]) -> None:
+    inputs = {"l1": {"address": 0}, "ratio": {"address": 1}}
 
-    assert "no effect on a sum" in caplog.text
+    with pytest.raises(SchemaError, match="no effect on a sum"):
+        create_schema({**inputs, "sum": {"add": "l1", **options}})
 
 
 def test_derived_value_cannot_be_encoded() -> None:
@@ -183,12 +182,11 @@ def test_string_sentinel_applies_to_dates_and_addresses(
     ("options", "sentinel"),
     [({"codec": "date"}, "never"), ({"codec": "timestamp", "count": 2}, "1970-01-01")],
 )
-def test_string_sentinel_that_cannot_match_is_logged(
-    options: dict[str, Any], sentinel: str, caplog: pytest.LogCaptureFixture
+def test_string_sentinel_that_cannot_match_is_rejected(
+    options: dict[str, Any], sentinel: str
 ) -> None:
-    create_mapping(missing=sentinel, **options)
-
-    assert "never matches" in caplog.text
+    with pytest.raises(SchemaError, match="never matches"):
+        create_mapping(missing=sentinel, **options)
 
 
 def test_ascii_with_a_sentinel_rejects_other_types() -> None:
@@ -247,26 +245,21 @@ def test_csv_title_may_be_the_name_of_an_option(
     assert not caplog.records
 
 
-def test_csv_option_with_extra_cells_is_reported(
-    tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
+@pytest.mark.parametrize("label", ["Word order", "word_order"])
+def test_csv_option_with_extra_cells_is_rejected(label: str, tmp_path: Path) -> None:
     table = "name,type,address\npump,coil,0"
 
-    load_csv(tmp_path, f"Word order,little,see page 3\n{table}")
-    assert "takes one value" in caplog.text
     with pytest.raises(SchemaError, match="takes one value"):
-        load_csv(tmp_path, f"word_order,little,see page 3\n{table}")
+        load_csv(tmp_path, f"{label},little,see page 3\n{table}")
 
 
-@pytest.mark.parametrize(("factor", "is_logged"), [("11", True), ("0x11", False), ("9", False)])
-def test_csv_decimal_factor_address_among_hexadecimal_ones_is_logged(
-    factor: str, is_logged: bool, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    header = "name,type,address (hex),codec,scale_factor"
+def test_csv_decimal_factor_address_among_hexadecimal_ones_is_rejected(tmp_path: Path) -> None:
+    table = "name,type,address (hex),codec,scale_factor\npower,input_register,10,int16,"
 
-    load_csv(tmp_path, f"{header}\npower,input_register,10,int16,{factor}")
-
-    assert ("decimal" in caplog.text) == is_logged
+    with pytest.raises(SchemaError, match="with 0x"):
+        load_csv(tmp_path, table + "11")
+    for unambiguous in ("0x11", "9"):
+        assert "power" in load_csv(tmp_path, table + unambiguous).mappings
 
 
 def test_csv_enum_may_have_a_negative_number_after_a_comma(tmp_path: Path) -> None:

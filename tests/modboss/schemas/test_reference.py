@@ -13,6 +13,7 @@ import pytest
 from heliograph.modboss.codecs.codec_lookup import CODEC_OPTIONS, NAMES
 from heliograph.modboss.codecs.numbers import FloatName, IntName
 from heliograph.modboss.schemas import csv_files, files, mapping_options
+from heliograph.modboss.schemas.likely_mistakes import AMBIGUOUS
 
 ROOT: Final = Path(__file__).parents[3]
 PAGE: Final = (ROOT / "docs" / "reference" / "modbus-schemas.md").read_text(encoding="utf-8")
@@ -61,7 +62,7 @@ def test_reference_lists_all_validation_errors() -> None:
     text = sources("schemas/*.py")
     given = set(re.findall(r"""(?:\bfault|_record_error|Fault)\(\s*(?:check, )?"(\w+)",""", text))
 
-    assert named("Validation errors") == given
+    assert named("Validation errors") == {*given, AMBIGUOUS}
 
 
 @pytest.mark.medium

@@ -173,7 +173,7 @@ def test_connect_delay_belongs_to_a_shared_link() -> None:
 
 
 def test_subclass_inherits_settings_except_first_address() -> None:
-    class Newer(Meter, connection={"unit": 4}):
+    class Newer(Meter, connection={"unit": 4}, first_address=0):
         factor = holding_register(10, "float32")
 
     connection = Newer.schema_settings.connection

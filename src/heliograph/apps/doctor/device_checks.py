@@ -49,7 +49,8 @@ async def check_devices(
 ) -> list[Finding]:
     """Check all devices. Those at the same address are read in turn, and others concurrently."""
     lines: dict[str, list[DeviceConfig]] = {}
-    for device in config.devices.values():
+    devices = [device for device in config.devices.values() if not device.disabled]
+    for device in devices:
         lines.setdefault(fingerprint(device)["place"], []).append(device)
     places_in_use = {digests["place"] for digests in status.fingerprints.values()}
     findings: dict[str, Finding] = {}
@@ -67,7 +68,7 @@ async def check_devices(
                     findings[device.name] = await _check_directly(device, line, timeout_s)
 
     await asyncio.gather(*(check_line(place, line) for place, line in lines.items()))
-    return [findings[name] for name in config.devices]
+    return [findings[device.name] for device in devices]
 
 
 def _subject(device: DeviceConfig) -> str:

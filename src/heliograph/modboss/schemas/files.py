@@ -20,6 +20,7 @@ from heliograph._util.files.yaml_tree import Table
 from heliograph.modboss.errors import Fault, SchemaError
 from heliograph.modboss.object_types import OBJECT_TYPES, ObjectType
 from heliograph.modboss.schemas.csv_files import read_table
+from heliograph.modboss.schemas.likely_mistakes import AMBIGUOUS
 from heliograph.modboss.schemas.mapping_options import JOINING, REMARKS, Definition, is_comment_key
 from heliograph.modboss.schemas.notation import address, bits, names_by_number, references
 from heliograph.modboss.schemas.settings import OPTIONS, Settings
@@ -33,6 +34,7 @@ _FILE: Final = Record(
     "A schema in YAML or TOML",
     (
         Key("schema", Text("the schema's name", multiline=True), "What events call the schema"),
+        Key("unconfirmed", Anything(), "Marks an imported draft whose warnings are unanswered"),
         *(Key(option, _VALUE, "An option of the schema") for option in OPTIONS),
         *(
             Key(name, MapOf(_NAME, _MAPPING, may_be_empty=True), "Mappings: an address or options")
@@ -97,6 +99,10 @@ def _read_tree(file: str, device_file: DeviceFile) -> None:
     for key, validated in top.members.items():
         if key in OPTIONS:
             _add_option(key, validated, device_file)
+        elif key == "unconfirmed":
+            text = "the import had to guess; check each warning above, and then delete this line"
+            where = _format_location(validated.where)
+            device_file.faults.append(Fault(AMBIGUOUS, None, text, where=where))
         elif key in _SECTIONS:
             for name, entry in validated.value.members.items():
                 device_file.definitions.append(
@@ -133,7 +139,9 @@ def _add_option(option: str, validated: ValidatedValue, device_file: DeviceFile)
     for fault in faults:
         key = fault.parameters.get("key")
         where = validated.where if key is None else validated.value.where_of(key)
-        device_file.faults.append(replace(fault, where=_format_location(where)))
+        is_open = isinstance(parsed, str) and " or " in parsed  # as an import leaves it
+        text = f"{option} is still {parsed!r}; keep only one value" if is_open else fault.text
+        device_file.faults.append(replace(fault, text=text, where=_format_location(where)))
     if not faults:
         device_file.options[option] = parsed
 

@@ -184,7 +184,7 @@ class Hierarchy:
             yield from self._describe_replaced_inputs()
 
     def describe_numbering_conflict(self) -> Iterator[str]:
-        """Yield a warning if new fields are zero-based by default although a base's aren't."""
+        """Yield an error if new fields are zero-based by default although a base's aren't."""
         if "first_address" in self._bodies[self._schema].options:
             return
         declaring = [cls for cls, body in self._bodies.items() if "first_address" in body.options]

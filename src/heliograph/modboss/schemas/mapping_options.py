@@ -9,6 +9,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from heliograph.modboss.codecs.codec_lookup import CODEC_OPTIONS
+from heliograph.modboss.errors import Fault
 from heliograph.modboss.object_types import ObjectType
 
 REMARKS: Final = "_.*|(?:source|note|remark)s?"
@@ -50,6 +51,8 @@ class Definition:
     """The codec defaults of its schema, such as `word_order`. None until it belongs to one."""
     methods: MappingOf[str, Any] = field(default_factory=dict)
     """The `encode_NAME` and `decode_NAME` methods of its schema that its codec refers to."""
+    ambiguities: tuple[Fault, ...] = ()
+    """The tolerated ambiguities of its schema, which extend to any schema that uses it."""
 
     def bind(
         self,

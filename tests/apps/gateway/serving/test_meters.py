@@ -142,7 +142,8 @@ holding_registers:
   active_power: {address: 0, codec: int16, unit: W}
   grid_active_power: {address: 1, codec: int16, scale: 0.001, unit: kW, ignore_above: 20}
   grid_energy_import: {address: 2, codec: uint32, scale: 0.01, unit: kWh}
-  grid_voltage: {address: 4, codec: uint16}
+  grid_active_power_l1: {add: [grid_active_power], unit: kW}
+  grid_voltage: {address: 4, codec: uint16, unit: V}
   grid_current: {address: 5, codec: uint16, unit: mA, missing: 0}
   grid_power_factor: {address: 6, codec: uint16, unit: "%"}
 """
@@ -206,32 +207,29 @@ async def test_missing_value_is_exception_11_once_the_device_has_supplied_it(tmp
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize(("name", "address"), [("active_power_l1", 12), ("active_power_l2", 14)])
 @virtual_time
-async def test_missing_phase_is_not_derived_from_the_total(tmp_path, name, address):
-    """This device has only one voltage, like a single-phase device."""
+async def test_missing_phase_is_not_derived_from_the_total(tmp_path):
     (tmp_path / "meter.yaml").write_text(
         "holding_registers:\n"
-        "  voltage: 0\n"
-        "  active_power: 1\n"
-        "  active_power_l1: {address: 2, codec: int16, missing: 0}\n"
-        "  active_power_l2: {address: 3, codec: int16, missing: 0}\n"
+        "  voltage: {address: 0, unit: V}\n"
+        "  active_power: {address: 1, unit: W}\n"
+        "  active_power_l1: {address: 2, codec: int16, unit: W, missing: 0}\n"
     )
-    values = {"voltage": 230, "active_power": 900, "active_power_l1": 400, "active_power_l2": 500}
+    values = {"voltage": 230, "active_power": 900, "active_power_l1": 900}
     async with (
         emulated_meters(tmp_path, "meter.yaml", values, "eastron/sdm630") as (device, port),
         modbus_client(port) as client,
     ):
-        device[name] = None
+        device["active_power_l1"] = None
         await asyncio.sleep(0.5)
-        assert (await client.read_input_registers(address, count=2)).exception_code == 11
+        assert (await client.read_input_registers(12, count=2)).exception_code == 11
 
 
 @pytest.mark.medium
 @virtual_time
 async def test_grid_power_limit_is_not_taken_for_the_grid_power(tmp_path):
     (tmp_path / "meter.yaml").write_text(
-        "holding_registers: {active_power: 0, grid_active_power_limit: 1}"
+        "holding_registers: {active_power: {address: 0, unit: W}, grid_active_power_limit: 1}"
     )
     values = {"active_power": 900, "grid_active_power_limit": 5000}
     async with (

@@ -430,7 +430,7 @@ async def test_status_is_available_while_a_reload_adds_an_address(tmp_path, plan
 async def test_reloaded_spacing_applies_to_client_reads_on_a_shared_connection(tmp_path, plant):
     async with serving(tmp_path, plant) as (port, gateway), modbus_client(port) as client:
         devices = gateway.config["devices"]
-        devices["other"] = {**devices["inverter"], "serve": [proxy_entry()]}
+        devices["other"] = {**devices["inverter"], "unit": 2, "serve": [proxy_entry()]}
         gateway.reload()
         await asyncio.sleep(2)
         devices["inverter"]["spacing"] = 0.5

@@ -39,6 +39,8 @@ OVERVIEW_VALUES: Final = 4
 
 _GATEWAY_EXCEPTION_CODES: Final = (10, 11)
 """The Modbus exception codes with which a converter reports an unreachable device behind it."""
+_MIN_ROUNDED_INTEGER: Final = 10**15
+"""Numbers are sent with 15 digits, so a longer integer, such as a serial number, is a string."""
 _FAILED_STATES: Final = ("failing", "silent")
 _REQUEST_STAT_KEYS: Final = frozenset(RequestStats.__annotations__)
 
@@ -338,6 +340,8 @@ def _to_json(mapping: modboss.Mapping, value: object) -> float | bool | str | No
     label = to_text_value(mapping, value)
     if label is not None:
         return label.text
+    if isinstance(value, int) and abs(value) >= _MIN_ROUNDED_INTEGER:
+        return str(value)
     number = to_finite_float(value)
     if number is not None:
         rounded = float(f"{number:.15g}")  # removes the rounding error of a scale factor

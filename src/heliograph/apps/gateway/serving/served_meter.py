@@ -98,5 +98,5 @@ def _in_standard_unit(group: PollGroup, name: str) -> float | None:
     mapping = group.device.schema.mappings.get(name)
     if number is None or mapping is None:
         return None
-    # A unit that can't be converted is reported as a warning when the file is loaded.
-    return number * (conversion_factor(name, mapping.unit) or 1.0)
+    factor = conversion_factor(name, mapping.unit)
+    return None if factor is None else number * factor

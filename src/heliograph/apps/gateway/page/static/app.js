@@ -69,8 +69,10 @@ function expandButton(text) {
 function deviceSummary() {
     const total = plant.devices.length;
     const devices = plural(total, "device");
-    const [responding, failing, asleep] = ["ok", "failing", "silent"].map((state) => plant.count(state));
-    const unknown = total - responding - failing - asleep;
+    const [responding, failing, asleep, off] = ["ok", "failing", "silent", "disabled"].map((state) =>
+        plant.count(state),
+    );
+    const unknown = total - responding - failing - asleep - off;
     const [singular, pluralForm] = plant.devices.some((device) => device.refused)
         ? ["returns no values", "return no values"]
         : ["is not responding", "are not responding"];
@@ -92,6 +94,7 @@ function deviceSummary() {
               ];
     const others = [
         asleep && `, ${formatCount(asleep)} ${asleep === 1 ? "is" : "are"} asleep`,
+        off && `, ${formatCount(off)} turned off`,
         unknown && `, ${formatCount(unknown)} unknown`,
     ];
     return [

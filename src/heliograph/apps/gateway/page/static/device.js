@@ -62,6 +62,7 @@ function describeState(plant, device) {
         return `Some of its values have been unavailable for ${formatAge(plant.time - device.since)}.`;
     if (device.state === "failing")
         return `No ${device.refused ? "values" : "response"} for ${formatAge(plant.time - device.since)}. The charts end at the last reading.`;
+    if (device.state === "disabled") return "Turned off because of a mistake, which the overview describes.";
     if (device.state === "starting") return "Waiting for the first reading.";
     if (device.state === "elsewhere")
         return device.by

@@ -14,6 +14,7 @@ const STATUS_LABELS = {
     failing: "no response",
     silent: "asleep",
     starting: "first reading",
+    disabled: "turned off",
     elsewhere: "unknown",
 };
 /** The maximum number of devices that are shown as cards, and as tiles. */
@@ -50,6 +51,8 @@ function statusBadge(plant, device) {
             );
         case "silent":
             return h("span", { class: "chip plain" }, `asleep since ${formatTime(device.since, plant.now)}`);
+        case "disabled":
+            return h("span", { class: "chip warn" }, STATUS_LABELS.disabled);
         case "alarm":
         case "implausible":
             return h("span", { class: "chip warn" }, plant.status(device));

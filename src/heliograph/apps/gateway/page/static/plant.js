@@ -27,7 +27,7 @@ export class Plant {
         return this.now + performance.now() - this.receivedAtMonotonic;
     }
 
-    /** "failing", "alarm", "implausible", "silent" (during its silent hours), "starting", "elsewhere" or "ok". */
+    /** "failing", "alarm", "implausible", "silent" (during its silent hours), "starting", "disabled", "elsewhere" or "ok". */
     status(device) {
         if (device.state !== "failing" && this.devicesInAlarm.has(device.name)) return "alarm";
         return isImplausible(device) ? "implausible" : device.state;

@@ -36,7 +36,8 @@ export function formatValue(value, reading = value.value) {
     if (reading === null || reading === undefined) return "–";
     if (typeof reading === "string") return reading;
     if (typeof value.value === "boolean") return reading ? "on" : "off";
-    return formatNumber(reading);
+    // An exponent would hide most digits of a serial number.
+    return Number.isSafeInteger(reading) ? formatExact(reading) : formatNumber(reading);
 }
 
 export const formatWithUnit = (value, reading) => `${formatValue(value, reading)} ${unit(value.unit)}`.trim();
