@@ -383,46 +383,41 @@ async def open_doser(kind: str, *responses: str | None) -> AsyncIterator[tuple[A
         yield doser, functions
 
 
-@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
-@pytest.mark.parametrize("rejection", ["86 01", "86 02", "86 03", "86 06", "86 0a", "06 0005 0009"])
 @virtual_time
-async def test_resent_write_that_is_rejected_has_an_unknown_outcome(
-    kind: str, rejection: str
-) -> None:
-    async with open_doser(kind, None, rejection) as (doser, functions):
+async def test_unanswered_write_is_sent_once_and_has_an_unknown_outcome(kind: str) -> None:
+    async with open_doser(kind, None, "06 0005 0001") as (doser, functions):
         with pytest.raises(DeviceError) as raised:
             await doser.write({"dose": 1})
 
     assert raised.value.unknown == ("dose",)
-    assert functions == [6, 6]
+    assert functions == [6]
 
 
-@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
-@pytest.mark.parametrize(("lost", "unknown"), [([], ()), ([None], ("dose",))])
 @virtual_time
-async def test_resend_is_detected_if_pymodbus_does_not_report_it(
-    kind: str, lost: list[None], unknown: tuple[str, ...], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    hide_retries(monkeypatch)
-    async with open_doser(kind, *lost, "86 03") as (doser, _):
-        with pytest.raises(DeviceError) as raised:
-            await doser.write({"dose": 1})
-
-    assert raised.value.unknown == unknown
-
-
-@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
-@virtual_time
-async def test_resent_write_that_is_rejected_succeeds_if_it_reads_back(kind: str) -> None:
-    async with open_doser(kind, None, "86 06", "03 02 0007") as (doser, functions):
+async def test_unanswered_write_succeeds_if_it_reads_back(kind: str) -> None:
+    async with open_doser(kind, None, "03 02 0007") as (doser, functions):
         await doser.write({"level": 7})
 
-    assert functions == [6, 6, 3]
+    assert functions == [6, 3]
+
+
+@pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
+@pytest.mark.parametrize("write_response", [None, "06 0005 0001"])
+@virtual_time
+async def test_pymodbus_client_resends_reads_again_after_a_write(
+    kind: str, write_response: str | None
+) -> None:
+    async with open_doser(kind, write_response, None, "03 02 0007") as (doser, functions):
+        with suppress(DeviceError):
+            await doser.write({"dose": 1})
+
+        assert await doser.read("level") == 7
+    assert functions == [6, 3, 3]
 
 
 @pytest.mark.parametrize("kind", PYMODBUS_CLIENTS)
 @virtual_time
-async def test_write_that_is_rejected_without_a_resend_has_a_known_outcome(kind: str) -> None:
+async def test_write_that_is_rejected_has_a_known_outcome(kind: str) -> None:
     async with open_doser(kind, "86 06", "86 03") as (doser, functions):
         with pytest.raises(DeviceError) as raised:
             await doser.write({"dose": 1})
