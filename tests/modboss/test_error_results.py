@@ -10,7 +10,9 @@ import pytest
 from heliograph import Error, Ok
 from heliograph.modboss import (
     DeviceError,
+    IllegalDataValueError,
     Schema,
+    UnreachableError,
     aread,
     awrite,
     holding_register,
@@ -42,6 +44,29 @@ def test_write_error_result_raises_device_error() -> None:
 
     assert raised.value.reason == "timeout"
     assert raised.value.not_written == ("power",)
+
+
+@pytest.mark.parametrize(
+    ("reasons", "unknown"),
+    [
+        (["timeout"], ("power",)),
+        ([DeviceError("no response")], ("power",)),
+        (["timeout", IllegalDataValueError(3, "write")], ("power",)),
+        ([IllegalDataValueError(3, "write")], ()),
+        ([UnreachableError("connection refused")], ()),
+    ],
+    ids=["reason", "error", "rejected retry", "rejection", "unsent"],
+)
+def test_failed_write_is_unknown_unless_its_errors_rule_that_out(
+    reasons: list[object], unknown: tuple[str, ...]
+) -> None:
+    results = map(Error, reasons)
+
+    with pytest.raises(DeviceError) as raised:
+        write(Meter, {"power": 1}, lambda *_: next(results), max_attempts=len(reasons))
+
+    assert raised.value.unknown == unknown
+    assert next(results, None) is None
 
 
 @virtual_time

@@ -458,7 +458,7 @@ def test_device_error_lists_mappings_already_written() -> None:
     error = raised.value
     assert error.written == ("running", "target", "power")
     assert error.not_written == ("limit",)
-    assert "written before: 'running', 'target', 'power'; not written: 'limit'" in str(error)
+    assert "'running', 'target', 'power'; write outcome unknown: 'limit'" in str(error)
     assert error.__notes__ == [
         "writing 1 x holding_register from address 2 ('limit'), attempt 1 of 1"
     ]

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 from heliograph import EMPTY, Error, Ok
 from heliograph.modboss.engine.operation_events import Origin, build_request_metadata
 from heliograph.modboss.engine.queue_wait import callback_measurements
-from heliograph.modboss.engine.retrying import is_final
+from heliograph.modboss.engine.retrying import has_unknown_outcome, is_final
 from heliograph.modboss.errors import DeviceError, listed
 from heliograph.modboss.events import (
     READ_CALLBACK,
@@ -119,6 +119,7 @@ class Calls:
         request = (batch.object_type, batch.starting_address, value)
         limit = 1 if once else self._max_attempts
         attempt = 0
+        may_be_written = False
         while True:
             attempt += 1
             self.attempts += 1
@@ -146,6 +147,8 @@ class Calls:
                             call.fill(_measurements(span, batch), {"result": result})
                         return reply
                     failure = record_failure(call, span, batch, reply)
+            if span is WRITE_CALLBACK and has_unknown_outcome(failure):
+                may_be_written = True  # whatever the later attempts report
             if (
                 attempt >= limit
                 or (self._splits_on_refusal and failure.refusal)
@@ -157,7 +160,7 @@ class Calls:
                 sleep_result = yield delay_s
                 if type(sleep_result) is Raised:
                     raise sleep_result.take()
-        if failure.doubt and span is WRITE_CALLBACK:
+        if may_be_written:
             failure.unknown = batch.names
         try:
             verb = "writing" if span is WRITE_CALLBACK else "reading"
