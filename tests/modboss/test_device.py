@@ -337,6 +337,35 @@ def test_change_bits_requires_a_single_holding_register(
         create_device().change_bits(name, set_bits=1)
 
 
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"codec": "uint16"},
+        {"enum": {1: "run"}},
+        {"flags": {0: "run", 8: "reset"}},
+        {"bit": (0, 11)},
+    ],
+    ids=str,
+)
+def test_change_bits_rejects_swapped_bytes(server: VirtualServer, options: dict[str, Any]) -> None:
+    class Drive(Schema, byte_order="little"):
+        control = holding_register(0, mode="rw", **options)
+
+    with Device(Drive, server.transport) as device, pytest.raises(OptionError, match="`bit`"):
+        device.change_bits("control", set_bits=1)
+
+
+def test_bit_mapping_changes_a_register_with_swapped_bytes() -> None:
+    class Drive(Schema, byte_order="little"):
+        control = holding_register(0, flags={0: "run", 8: "reset"}, mode="rw")
+        run = holding_register(0, bit=0, mode="rw")
+
+    with VirtualServer(VirtualDevice(Drive)) as server, Device(Drive, server.transport) as device:
+        device.write({"run": True})
+
+        assert device.read("control") == {"run"}
+
+
 def test_change_bits_rejects_a_read_only_mapping() -> None:
     class Fixed(Schema):
         version = holding_register(0, "unsigned_int")
