@@ -12,6 +12,7 @@ import pytest
 
 from heliograph.modboss import (
     AsyncDevice,
+    DesyncError,
     Link,
     LinkLostError,
     ReplyTimeoutError,
@@ -122,6 +123,51 @@ async def test_echo_probe_reads_a_gap_safe_register_if_one_is_known() -> None:
         await doser.write({"run": 1})
 
     assert device.log == [(3, 20, 1), (6, 90, 1)]
+
+
+class PulseCounter(Schema):
+    """Reading either register clears it."""
+
+    pulses = holding_register(10, "uint16", mode="rw", gap_safe=False)
+    overflows = input_register(10, "uint16", gap_safe=False)
+
+
+@virtual_time
+async def test_write_fails_unsent_if_the_only_echo_probe_has_side_effects() -> None:
+    device = StrictBusDevice("rtu", reads=READS)
+    async with device.serve(3) as transport, AsyncDevice(PulseCounter, transport) as counter:
+        with pytest.raises(DesyncError, match="local_echo") as raised:
+            await counter.write({"pulses": 7})
+
+    assert (device.log, raised.value.unknown) == ([], ())
+
+
+@every_client
+@virtual_time
+async def test_unit_without_a_harmless_probe_is_written_again_after_a_timeout(kind: str) -> None:
+    device = StrictBusDevice("tcp", reads=READS)
+    async with device.serve(3) as transport, open_client(kind, transport, 0) as client:
+        counter = AsyncDevice(PulseCounter, client, retry=None)
+        await lose_request(device, counter.write({"pulses": 1}))
+        for _ in range(2):
+            with pytest.raises(DesyncError, match="gap_safe"):
+                await counter.write({"pulses": 2})
+        await counter.write({"pulses": 3})
+        await counter.close()
+
+    assert device.log == [(6, 10, 1), (6, 10, 3)]
+
+
+@virtual_time
+async def test_echo_probe_reads_a_write_only_register_as_a_last_resort() -> None:
+    class Relay(Schema):
+        state = holding_register(10, "uint16", mode="w")
+
+    device = StrictBusDevice("rtu", reads=READS)
+    async with device.serve(3) as transport, AsyncDevice(Relay, transport) as relay:
+        await relay.write({"state": 1})
+
+    assert device.log == [(3, 10, 1), (6, 10, 1)]
 
 
 @pytest.mark.medium

@@ -80,6 +80,10 @@ class ProbeChooser:
                 return self._rotate(*revealing)
         return self.repeat._replace(quantity=1)
 
+    def has_side_effects(self, probe: Probe) -> bool:
+        """Return whether a probe must not be sent. It is only chosen if there is no other."""
+        return self._map.has_side_effects(probe)
+
     def record_rejected(self, probe: Probe) -> None:
         """Record an exception response, which rules out less because it has no size."""
         self._rejected.append(probe)
@@ -129,7 +133,8 @@ class ProbeChooser:
             # The other function code comes last, since the schema doesn't call for it.
             invented = [*reversed(invented), *self._invent_reads(safe[0])]
         harmless = [read for read in invented if not self._map.is_unsafe(read)]
-        guesses = (known + harmless) or safe or invented  # an unsafe read is the last resort
+        write_only = [read for read in invented if not self.has_side_effects(read)]
+        guesses = (known + harmless) or safe or write_only or invented
         return [read for read in guesses if self._makes_progress(read)] or guesses
 
     def _invent_reads(self, base: Probe) -> list[Probe]:
