@@ -11,6 +11,7 @@ unit's is attributed to the link, unless its own unit keeps timing out.
 
 from __future__ import annotations
 
+import logging
 import time
 from collections import Counter
 from collections.abc import Mapping
@@ -20,6 +21,7 @@ from heliograph import Error
 from heliograph.modboss.errors import DeviceError
 from heliograph.modboss.events import REQUEST_FAILED, RESPONSE_RECEIVED
 from heliograph.modboss.faults import (
+    DesyncError,
     ExceptionReplyError,
     GatewayPathError,
     GatewayTargetError,
@@ -30,6 +32,9 @@ from heliograph.modboss.links.late_responses import LateResponses
 
 # By default, a link reconnects after the timeout that stalled it and this many more.
 _MAX_COLLATERAL_TIMEOUTS: Final = 2
+_SURPLUS_LOG_INTERVAL_S: Final = 3600.0
+
+_log: Final = logging.getLogger("heliograph.modboss")
 
 
 def emit_failure(server: Mapping[str, Any], unit_id: int | None, error: DeviceError) -> None:
@@ -48,13 +53,14 @@ class RequestReporter:
     as far as sending a probe for it.
     """
 
-    __slots__ = ("_consecutive_timeouts", "_late", "_server", "_stalled_by")
+    __slots__ = ("_consecutive_timeouts", "_late", "_server", "_stalled_by", "_surplus_log_due")
 
     def __init__(self, server: Mapping[str, Any], late: LateResponses) -> None:
         self._server = server
         self._late = late
         self._consecutive_timeouts: Counter[int] = Counter()  # by unit
         self._stalled_by: int | None = None  # the first unit to time out since the last response
+        self._surplus_log_due: dict[int, float] = {}  # the `time.monotonic()`, by unit
 
     def report_response(self, unit_id: int, sent_ns: int | None) -> None:
         """Report that a unit has responded."""
@@ -79,3 +85,16 @@ class RequestReporter:
         elif isinstance(error, ExceptionReplyError | WriteMismatchError):
             self.report_response(unit_id, sent_ns)
         emit_failure(self._server, None if is_collateral else unit_id, error)
+
+    def report_surplus(self, link_name: str, unit_id: int) -> None:
+        """Count a response that no request was waiting for, and log it at most once an hour."""
+        error = DesyncError(
+            f"{link_name}, device {unit_id}: received more responses than requests, so the "
+            "preceding reads may have returned other registers' values; check for a converter "
+            "that repeats frames or a second client on the line, or set message_spacing"
+        )
+        emit_failure(self._server, unit_id, error)
+        now = time.monotonic()
+        if now >= self._surplus_log_due.get(unit_id, now):
+            self._surplus_log_due[unit_id] = now + _SURPLUS_LOG_INTERVAL_S
+            _log.warning("%s", error)
