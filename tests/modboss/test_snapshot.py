@@ -409,6 +409,45 @@ def test_diff_omits_the_unchanged_bits_of_a_register(register: int, expected: st
     assert [str(change) for change in diff(before, after, Pump)] == [expected]
 
 
+@pytest.mark.parametrize(
+    ("options", "named_bit", "unnamed_bit"),
+    [
+        ({"bit": 0}, 0x0001, 0x0080),
+        ({"bit": 0, "byte_order": "little"}, 0x0100, 0x0001),
+        ({"codec": "uint8"}, 0x0001, 0x0100),
+    ],
+    ids=str,
+)
+def test_diff_reports_an_unnamed_bit_that_changes_with_a_named_one(
+    options: dict[str, Any], named_bit: int, unnamed_bit: int
+) -> None:
+    class Pump(Schema):
+        state = holding_register(0, **options)
+
+    def changed_names(register: int) -> list[str | None]:
+        before = Snapshot({"holding_register": {0: 0}})
+        after = Snapshot({"holding_register": {0: register}})
+        return [change.name for change in diff(before, after, Pump)]
+
+    assert changed_names(named_bit) == ["state"]
+    assert changed_names(named_bit | unnamed_bit) == ["state", None]
+
+
+def test_diff_reports_an_unnamed_register_between_a_value_and_its_scale_factor() -> None:
+    class Inverter(Schema):
+        power = holding_register(0, "uint16", scale_factor=2)
+
+    before = Snapshot({"holding_register": {0: 5, 1: 0, 2: 0}})
+    after = Snapshot({"holding_register": {0: 5, 1: 9, 2: 1}})
+
+    changes = diff(before, after, Inverter)
+
+    assert [(change.name, change.after) for change in changes] == [
+        ("power", (5, 9, 1)),
+        (None, (9,)),
+    ]
+
+
 @pytest.mark.parametrize("start", [0, 1])
 def test_range_dump_keeps_register_pairs_together(start: int) -> None:
     absent = (start + 70, start + 71)
