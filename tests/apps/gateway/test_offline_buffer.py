@@ -280,6 +280,21 @@ async def test_readings_survive_a_renamed_gateway_file(tmp_path: Path) -> None:
     assert await replay(create_publisher(tmp_path / "v3.yaml")) == [1, 2]
 
 
+@virtual_time
+async def test_readings_of_a_renamed_device_keep_its_former_name(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    path = tmp_path / "gateway.yaml"
+    create_publisher(path, "meter").take(DeviceReading("meter", 0, {"energy": 7}))
+    buffer = create_publisher(path, "tank").missed
+
+    await buffer.prepare_replay(["tank"])
+
+    _, [(device, reading)] = buffer.next()
+    assert (device, reading["values"]) == ("meter", {"energy": 7})
+    assert "another gateway" not in caplog.text
+
+
 @pytest.mark.medium
 @virtual_time
 async def test_containers_with_identical_paths_keep_their_own_readings(
@@ -289,10 +304,11 @@ async def test_containers_with_identical_paths_keep_their_own_readings(
     north = create_publisher(path, topic="north")
     north.take(DeviceReading("meter", 0, {"energy": 7}))
     monkeypatch.setattr(north, "_connect_and_publish", asyncio.Event().wait)  # an outage
-    assert await replay(create_publisher(path, "pump", topic="north"), "pump") == []
+    assert await replay(create_publisher(path, "pump", topic="south"), "pump") == []
 
     running = asyncio.create_task(north.run())
     await asyncio.sleep(1)
+    assert await replay(create_publisher(path, "pump", topic="north"), "pump") == []
     assert await replay(create_publisher(path, topic="south")) == []
     assert await replay(north) == [7]
     running.cancel()

@@ -7,6 +7,9 @@ three hashes, `mqtt/FILE-DESTINATION-DEVICES`, and adopts its devices' readings 
 
 *   Unlocked directories with the same file or the same destination.
 *   `mqtt` itself, where releases up to 0.3.0 stored the readings of all gateways.
+
+If both the file and the destination match, it also adopts the readings of renamed and removed
+devices. They are published under their former names, as they would have been without the outage.
 """
 
 from __future__ import annotations
@@ -86,7 +89,10 @@ async def adopt_readings(directory: Path, devices: Collection[str]) -> None:
 async def _adopt_from(
     source: Path, adoptable: Collection[Path], directory: Path, devices: Collection[str]
 ) -> None:
-    prefixes = tuple(f'{{"device": {json.dumps(name)}'.encode() for name in devices)
+    if source.name.split("-")[:2] == directory.name.split("-")[:2]:
+        prefixes: tuple[bytes, ...] = (b"",)  # only the devices differ, so adopt every line
+    else:
+        prefixes = tuple(f'{{"device": {json.dumps(name)}'.encode() for name in devices)
     for path in adoptable:
         if path.parent == source:
             try:
