@@ -341,12 +341,12 @@ def test_buffered_spans_of_a_killed_exporter_are_sent_after_a_restart(
 ) -> None:
     received, endpoint = collector
     file = tmp_path / "nodes.yaml"
-    text = f"disk_buffer: kept\nnodes: {{{shop.name}: {{catalogs: [finch], cookie_file: {shop.cookie_file}}}}}"
+    text = f"nodes: {{{shop.name}: {{catalogs: [finch], cookie_file: {shop.cookie_file}}}}}"
     file.write_text(f"endpoint: http://127.0.0.1:{free_port()}\n{text}")
     exporter = start("beam", "export", "--file", str(file))
     exporter.wait_for_stderr("shop@127.0.0.1 is observed: finch")
     replay(shop, "clients", "finch_stream")
-    buffer_directory = tmp_path / "kept" / shop.name
+    buffer_directory = tmp_path / "nodes.kept" / shop.name
     wait_until(
         lambda: (
             sum(item.waiting["traces"].items for item in inspect_buffer(buffer_directory))
@@ -365,7 +365,52 @@ def test_buffered_spans_of_a_killed_exporter_are_sent_after_a_restart(
 
 
 @pytest.mark.thorough
-@pytest.mark.parametrize("disk_buffer", ["disk_buffer: kept", ""])
+def test_export_continues_if_the_default_disk_buffer_is_unusable(
+    start, shop, collector, tmp_path: Path
+) -> None:
+    received, endpoint = collector
+    file = tmp_path / "nodes.yaml"
+    node = f"{{catalogs: [finch], cookie_file: {shop.cookie_file}}}"
+    file.write_text(f"endpoint: {endpoint}\nnodes: {{{shop.name}: {node}}}\n")
+    (tmp_path / "nodes.kept").touch()  # unlike permissions, this stops root too
+
+    exporter = start("beam", "export", "--file", str(file))
+    exporter.wait_for_stderr("is observed: finch")
+    replay(shop, "clients", "finch_stream")
+    assert exporter.terminate() == 0
+    received.process.send_signal(signal.SIGINT)
+
+    names = {item.get("name") for item in received.documents()}
+    assert names >= {*FINCH_SPANS, "http.client.request.duration"}
+    assert "nodes.kept" in exporter.stderr_path.read_text()
+
+
+@pytest.mark.parametrize(
+    ("setting", "state_directory", "expected"),
+    [
+        ("", "", "nodes.kept"),
+        ("", "state", "state/nodes.kept"),
+        ("disk_buffer: true", "", "nodes.kept"),
+        ("disk_buffer: buffer", "state", "buffer"),
+        ("disk_buffer: false", "", None),
+    ],
+)
+def test_file_has_a_disk_buffer_by_default(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    setting: str,
+    state_directory: str,
+    expected: str | None,
+) -> None:
+    monkeypatch.setenv("STATE_DIRECTORY", state_directory and str(tmp_path / state_directory))
+    path = tmp_path / "nodes.yaml"
+    path.write_text(f"{setting}\nnodes: {{shop@127.0.0.1: {{}}}}")
+
+    assert load(path).disk_buffer == (expected and tmp_path / expected)
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("disk_buffer", ["disk_buffer: kept", "disk_buffer: false"])
 def test_unexported_events_of_a_killed_exporter_are_reported(
     start, shop, collector, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, disk_buffer: str
 ) -> None:
