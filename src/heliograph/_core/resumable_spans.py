@@ -6,7 +6,8 @@ OpenTelemetry. They are found by comparing the context before and after the star
 and are carried to where the work resumes. The application's variables never are.
 
 Standalone modules contain this file as the body of a function. It must therefore
-run on Python 3.10, import only the standard library, and fit in 84 columns.
+run on Python 3.10, import only the standard library, and fit in 84 columns. It
+can't define type aliases either.
 """
 
 # fmt: off
@@ -16,12 +17,6 @@ import sys
 import types
 import typing as t  # qualified names, which do not shadow a standalone module's
 from collections import abc
-
-Function = abc.Callable[..., t.Any]
-OpenSpan = abc.Callable[[], contextlib.AbstractContextManager[object]]
-Variables = abc.Sequence[cv.ContextVar[t.Any]]
-# Receives the variables that a span's start has set, and returns those to carry.
-SelectVariables = abc.Callable[[Variables], Variables]
 
 # A context has no ID, but a token is only accepted in the one that created it.
 _probe: t.Final = cv.ContextVar[None]("heliograph_context_probe")
@@ -35,11 +30,14 @@ class _SpanVariables:
 
     def __init__(self) -> None:
         self._before = cv.copy_context()
-        self._variables: Variables = ()
+        self._variables: abc.Sequence[cv.ContextVar[t.Any]] = ()
         self._tokens: list[cv.Token[t.Any]] = []
 
-    def find(self, select: SelectVariables = tuple) -> bool:
-        """Find the variables to carry, and return whether there are any."""
+    def find(self, select: abc.Callable[..., t.Any] = tuple) -> bool:
+        """Find the variables to carry, and return whether there are any.
+
+        `select` receives those that the start has set, and may return more.
+        """
         before = self._before
         self._variables = select([
             variable
@@ -125,7 +123,9 @@ class _PendingCoroutine:
             self._variables.leave()
 
 
-def wrap_coroutine_wrapper(call: Function, open_span: OpenSpan) -> Function:
+def wrap_coroutine_wrapper(
+    call: abc.Callable[..., t.Any], open_span: abc.Callable[[], t.Any]
+) -> abc.Callable[..., t.Any]:
     """Wrap a synchronous function. A coroutine that it returns extends the span."""
 
     def run_wrapper(*args: t.Any, **kwargs: t.Any) -> t.Any:
@@ -146,8 +146,10 @@ def wrap_coroutine_wrapper(call: Function, open_span: OpenSpan) -> Function:
 
 
 def wrap_generator(
-    call: Function, open_span: OpenSpan, select: SelectVariables = tuple
-) -> Function:
+    call: abc.Callable[..., t.Any],
+    open_span: abc.Callable[[], t.Any],
+    select: abc.Callable[..., t.Any] = tuple,
+) -> abc.Callable[..., t.Any]:
     """Wrap a generator function in a span that follows its steps."""
 
     def run_generator(*args: t.Any, **kwargs: t.Any) -> t.Any:
@@ -189,8 +191,10 @@ def _follow_steps(inner: t.Any, variables: _SpanVariables) -> t.Any:
 
 
 def wrap_async_generator(
-    call: Function, open_span: OpenSpan, select: SelectVariables = tuple
-) -> Function:
+    call: abc.Callable[..., t.Any],
+    open_span: abc.Callable[[], t.Any],
+    select: abc.Callable[..., t.Any] = tuple,
+) -> abc.Callable[..., t.Any]:
     """Wrap an async generator function in a span that follows its steps."""
 
     async def run_async_generator(*args: t.Any, **kwargs: t.Any) -> t.Any:

@@ -106,8 +106,8 @@ async def blocked_loop(world):
 async def handler_raises(world):
     async def program(_process):
         await world.until(FAULT_MINUTE)
-        heliograph.attach("audit", "cold.door.opened", lambda *_: 1 / 0)
-        heliograph.execute("cold.door.opened")
+        with heliograph.attach("audit", "cold.door.opened", lambda *_: 1 / 0):
+            heliograph.execute("cold.door.opened")
 
     world.start(program)
 

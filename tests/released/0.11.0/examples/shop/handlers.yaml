@@ -13,6 +13,7 @@ handlers:
   - id: stock
     events: shop.order.placed
     handler: "shop.watch:take_from_stock"
+    on_failure: detach
   - id: mail
     events: shop.order.packed
     handler: "shop.watch:mail_customer"
