@@ -83,6 +83,8 @@ def generate(rng):
         steps.insert(rng.randrange(len(steps)), outage)
     if settings["over"] not in {"tcp", "udp"} and "pymodbus" not in settings:
         settings |= draw_options(rng, 0.4, stray_bytes=STRAY_BYTES)
+    if "pymodbus" in settings:
+        settings |= draw_options(rng, 0.5, pymodbus_retries=[1, 3])
     return Scenario(*steps, **settings)
 
 
@@ -219,7 +221,8 @@ class ModbusSimulation(Simulation):
             yield modboss.Link(self.server.transport, **options)
             return
         kind = "sync pymodbus" if self.settings["pymodbus"] == "sync" else "async pymodbus"
-        async with open_client(kind, replace(self.server.transport, timeout=TIMEOUT_S)) as client:
+        transport = replace(self.server.transport, timeout=TIMEOUT_S)
+        async with open_client(kind, transport, self.settings.get("pymodbus_retries", 0)) as client:
             yield modboss.Link(client, **options)
         # pymodbus can start several of these tasks, and `close` only cancels the last one.
         for task in asyncio.all_tasks():
