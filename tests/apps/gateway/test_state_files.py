@@ -81,7 +81,7 @@ async def test_orphaned_lease_is_logged_and_expires_once_its_file_is_renamed(tmp
     settings = {"writes": {"speed": {"safe": 100, "for": 20}}, "groups": {"all": {"every": 5}}}
     async with gateway_with_device(tmp_path, schema, **settings) as (gateway, device):
         await gateway.write("pump", speed=900)
-        await gateway.stop()
+        await gateway.abort()
         orphan = (tmp_path / "gateway.writes").rename(tmp_path / "north.writes")
         await gateway.start()
         await asyncio.sleep(30)

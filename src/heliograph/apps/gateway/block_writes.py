@@ -60,6 +60,11 @@ class BlockWrite:
         return "coil" if self.function in fc.COIL_WRITES else "holding_register"
 
     @property
+    def is_multiple_write(self) -> bool:
+        """Whether the request's function can write several addresses, unlike 5, 6 and 22."""
+        return self.function not in fc.SINGLE_WRITES | {fc.MASK_WRITE_REGISTER}
+
+    @property
     def addresses(self) -> range:
         """The addresses that the request writes."""
         return range(self.address, self.address + len(self.values))
