@@ -19,7 +19,7 @@ from heliograph.catalog import ConfigError
 from heliograph.cli.root import root
 from heliograph.modboss.profiles import profiles
 from heliograph.testing import capture
-from tests.support.gateway import gateway_with_device, run_gateway, serve_device
+from tests.support.gateway import gateway_with_device, gateway_with_proxy, run_gateway, serve_device
 from tests.support.virtual_time import virtual_time
 
 PUMP_FILE = """\
@@ -353,6 +353,23 @@ async def test_stored_lease_of_a_part_that_is_turned_off_ends_in_safe(
 
         assert len(gateway.gateway.config.mistakes) == 1
         assert (pump["speed"], pump["minutes"]) == (5, 0)
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_byte_next_to_a_bit_is_no_mistake_and_keeps_that_bit(tmp_path: Path) -> None:
+    schema = """
+    holding_registers:
+      trim: {address: 0, codec: int8, mode: rw}
+      fan: {address: 0, bit: 9}
+    """
+    proxy = gateway_with_proxy(tmp_path, schema, {"fan": True}, writes={"trim": {}})
+    async with proxy as (gateway, device, client):
+        await gateway.write("pump", trim=-5)
+        assert (device["trim"], device["fan"]) == (-5, True)
+        assert (await client.write_register(0, 0x0007)).isError()
+        assert not (await client.write_register(0, 0x0207)).isError()
+        assert (device["trim"], device["fan"]) == (7, True)
 
 
 @pytest.mark.medium

@@ -8,11 +8,13 @@ from typing import Any
 
 import pytest
 
-from heliograph.modboss import Schema, SchemaError, input_register
+from heliograph.modboss import AsyncDevice, Schema, SchemaError, input_register
 from heliograph.modboss.codecs import array
 from heliograph.modboss.schemas.likely_mistakes import tolerate_ambiguities
 from heliograph.modboss.schemas.schema import tolerated_ambiguities
+from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.modboss.support import write_file
+from tests.support.virtual_time import virtual_time
 
 LOW_BYTE = {"codec": "uint8", "mode": "rw"}
 HIGH_BYTE = {"codec": "uint8", "byte_order": "little", "shared": True}
@@ -42,11 +44,6 @@ def build_schema(mappings: list[dict[str, Any]], **options: Any) -> type[Schema]
             [{"codec": "int32", "mode": "w"}, {"bit": 15}],
         ),
         (
-            [{"bits": {"stage": (0, 3)}, "mode": "rw"}, {"bit": 4}],
-            "bit range",
-            [{"bit": (0, 3), "mode": "rw"}, {"bit": 4}],
-        ),
-        (
             [{"enum": {0: "off"}, **LOW_BYTE}, HIGH_BYTE],
             "bit range",
             [{"enum": {0: "off"}, "bit": (0, 7), "mode": "rw"}, HIGH_BYTE],
@@ -58,11 +55,6 @@ def build_schema(mappings: list[dict[str, Any]], **options: Any) -> type[Schema]
         ),
         ([{"codec": "uint16", "scale_factor": 5}], "use scale", [{"codec": "uint16", "scale": 5}]),
         ([{**AMBIGUOUS_NAMES, "mode": "rw"}], "mode 'r'", [AMBIGUOUS_NAMES]),
-        (
-            [{"codec": "int16[3]", "scale_factor": 8}],
-            "elements separately",
-            [{"address": address, "codec": "int16", "scale_factor": 8} for address in (5, 6, 7)],
-        ),
         (
             [{"codec": "date", "missing": "never"}],
             "such as 0",
@@ -83,14 +75,45 @@ def test_ambiguous_definition_names_a_spelling_that_loads(
     assert len(build_schema(corrected).mappings) == len(corrected)
 
 
-def test_factor_in_a_unit_is_only_logged(caplog: Any) -> None:
-    """The importers of earlier releases generated such units, and the reading is true in them."""
-    schema = build_schema([{"codec": "uint16", "unit": "0.1 V"}])
+@pytest.mark.parametrize(
+    ("mapping", "advice"),
+    [
+        ({"codec": "uint16", "unit": "0.1 V"}, "set scale to 0.1"),
+        ({"codec": "int16[3]", "scale_factor": 8}, "elements separately"),
+    ],
+)
+def test_mistake_of_earlier_importers_is_only_logged(
+    mapping: Any, advice: str, caplog: Any
+) -> None:
+    schema = build_schema([mapping])
     schema.from_mappings("Variant", [])
 
     [message] = caplog.messages
-    assert "set scale to 0.1" in message
-    assert schema.mappings["m0"].decode([2305]) == 2305
+    assert advice in message
+
+
+@pytest.mark.parametrize(
+    ("options", "value", "register"),
+    [
+        ({"codec": "uint8"}, 7, 0x8207),
+        ({"codec": "int8"}, -5, 0x82FB),
+        ({"codec": "uint8", "enum": {3: "auto"}}, "auto", 0x8203),
+        ({"bits": {"stage": (0, 3)}}, {"stage": 2}, 0x82F2),
+    ],
+)
+@virtual_time
+async def test_write_preserves_a_bit_mapping_in_its_unused_bits(
+    options: dict[str, Any], value: Any, register: int
+) -> None:
+    """Earlier importers generated such files too."""
+    schema = build_schema([{**options, "mode": "rw"}, {"bit": 9}, {"shared": True}])
+
+    async with (
+        VirtualServer(VirtualDevice(raw={"holding_register": {5: [0x82F0]}})) as server,
+        AsyncDevice(schema, server.transport) as device,
+    ):
+        await device.write({"m0": value})
+        assert await device.read() == {"m0": value, "m1": True, "m2": register}
 
 
 @pytest.mark.parametrize(

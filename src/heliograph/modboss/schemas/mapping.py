@@ -6,7 +6,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from collections.abc import Mapping as MappingOf
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Any, Final, Literal
 
@@ -76,6 +76,8 @@ class Mapping:
     """How the value behaves. A `total_increasing` only decreases when it resets."""
     display_name: str | None = None
     """The name to show in user interfaces, if it differs from `name`."""
+    _has_bit_neighbors: bool = False
+    """Whether `bit` mappings occupy the part of its registers that its codec doesn't use."""
 
     @property
     def end_address(self) -> int:
@@ -100,7 +102,9 @@ class Mapping:
     @property
     def shares(self) -> bool:
         """Whether its registers also hold other values, which a write must preserve."""
-        return isinstance(self.codec, Codec) and hasattr(self.codec, "put")
+        return self._has_bit_neighbors or (
+            isinstance(self.codec, Codec) and hasattr(self.codec, "put")
+        )
 
     def encode(self, value: Any, context: MappingOf[str, Any] = EMPTY_CONTEXT) -> list[Any]:
         """Encode a value into as many registers or bits as the mapping has addresses.
@@ -155,6 +159,9 @@ class Mapping:
             EncodeError: The codec rejects the value.
             BadValueError: The value is not of a kind that this codec handles.
         """
+        if self._has_bit_neighbors:
+            registers = zip(held, self.encode(value, context), self.codec.bit_masks(), strict=True)
+            return [(old & ~mask) | (new & mask) for old, new, mask in registers]
         put = getattr(self.codec, "put", None) if isinstance(self.codec, Codec) else None
         if put is None:
             return self.encode(value, context)
@@ -210,3 +217,8 @@ class Mapping:
         last = f" to {self.end_address - 1}" if self.address_count > 1 else ""
         where = f"{self.object_type} {self.starting_address}{last}"
         return f"<Mapping {self.name}: {where}, {self.codec_name}, {self.mode}>"
+
+
+def sharing(mapping: Mapping) -> Mapping:
+    """Return a copy of a mapping whose writes preserve the bits outside its codec's `bit_masks`."""
+    return replace(mapping, _has_bit_neighbors=True)

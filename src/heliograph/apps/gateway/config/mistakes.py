@@ -18,8 +18,8 @@ from heliograph.apps.gateway.config.gateway_config import (
     GatewayConfig,
     Serve,
     WriteRule,
+    differing_options,
 )
-from heliograph.apps.gateway.devices.connections import differing_options
 from heliograph.apps.gateway.meter_registers import assumed_phase_prefix, meter, standard_unit
 from heliograph.catalog.units import conversion
 from heliograph.modboss.profiles import named_schema

@@ -5,15 +5,14 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping
-from dataclasses import fields
 from typing import TYPE_CHECKING, Any
 
+from heliograph.apps.gateway.config.gateway_config import DeviceConfig, differing_options
 from heliograph.apps.gateway.retries import retry_policy
 from heliograph.modboss import AsyncDevice
 
 if TYPE_CHECKING:
-    from heliograph.apps.gateway.config.gateway_config import DeviceConfig
-    from heliograph.modboss import Link, Transport
+    from heliograph.modboss import Link
 
 
 def configure_link(link: Link, devices: Collection[DeviceConfig]) -> None:
@@ -37,19 +36,6 @@ def create_device(config: DeviceConfig, link: Link) -> AsyncDevice[Any]:
         ignore=config.ignore,
         **config.options,
     )
-
-
-def differing_options(first: Transport, second: Transport) -> list[str]:
-    """Return the settings in which two addresses of one connection conflict."""
-    if type(first) is not type(second):
-        return ["the scheme"]
-    # The host and port may be different spellings of one endpoint, and timeouts are per device.
-    return [
-        option.name
-        for option in fields(first)
-        if option.name not in {"host", "port", "timeout"}
-        and getattr(first, option.name) != getattr(second, option.name)
-    ]
 
 
 def devices_to_restart(
