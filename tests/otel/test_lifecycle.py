@@ -55,6 +55,7 @@ def values(receiver, name):
         for metric in receiver.accepted("metrics")
         if metric.name == name
         for point in (*metric.sum.data_points, *metric.gauge.data_points)
+        if point.start_time_unix_nano != point.time_unix_nano  # omits the first zeros
     ]
 
 

@@ -11,9 +11,21 @@ from opentelemetry import trace
 
 import heliograph
 from heliograph import otel
+from heliograph.web.metrics_endpoint import show_metrics
+from heliograph.web.routes import WebRequest
 from tests.support.bakery import bakery_catalog
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting
+
+MILL_YAML = """
+catalog: mill
+version: 1.0.0
+brief: A mill
+events:
+  mill.jammed: {brief: The mill has jammed}
+metrics:
+  mill.jams: {brief: Jams, instrument: counter, event: mill.jammed}
+"""
 
 
 @pytest.fixture
@@ -111,3 +123,21 @@ def test_bridges_with_one_multiprocess_directory_count_each_event_once(
     for receiver in collector, second_collector:
         assert [point.count for point in receiver.metric("job.run.duration").points] == [1]
     assert "a different multiprocess_dir" in caplog.text
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="Windows has no multiprocess metrics")
+@pytest.mark.medium
+@pytest.mark.parametrize("shared", [(True, True), (True, False), (False, True)], ids=str)
+def test_scrape_has_one_series_for_a_shared_total_and_its_copy(
+    shared, collector, second_collector, telemetry, tmp_path
+):
+    first, second = (tmp_path if is_shared else None for is_shared in shared)
+    with (
+        exporting(collector, MILL_YAML, telemetry=telemetry, multiprocess_dir=first),
+        exporting(second_collector, MILL_YAML, telemetry=telemetry, multiprocess_dir=second),
+    ):
+        telemetry.execute("mill.jammed", {})
+        text = show_metrics(WebRequest("GET", "", headers={})).body.decode()
+
+    samples = [line for line in text.splitlines() if line.startswith("mill_jams_total")]
+    assert samples == ['mill_jams_total{otel_scope_name="mill"} 1']

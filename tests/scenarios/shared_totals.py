@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Workers of several releases that share a directory, and start, overlap, stop and get killed.
 
-No backend counts an event twice, and only a kill loses any, at most those since the last export.
+No backend counts an event twice. Only a kill or a deleted directory loses any, at most those since
+the last export. That holds for Prometheus's `increase` too, and through outages, long downtime and
+changes of the endpoint. A release doesn't double a gauge.
 The workers are real processes, but they only hold an election or export when a step says so.
 """
 
@@ -9,10 +11,12 @@ from __future__ import annotations
 
 import multiprocessing
 import os
+import shutil
 import signal
 import sys
 import tempfile
 import threading
+import time
 from collections import Counter
 from pathlib import Path
 
@@ -21,9 +25,16 @@ from heliograph.apps.collect import NumberPoint
 from heliograph.metrics.aggregate import attached
 from heliograph.otel.backends import pipeline_metrics
 from tests.scenarios.scenario import Scenario, Step, draw_options
-from tests.support.collectors import FakeCollector
-from tests.support.stream_consumers import CONSUMERS, count_events
+from tests.support.scripted_collector import serve_otlp_http
+from tests.support.stream_consumers import (
+    CONSUMERS,
+    MetricsBackend,
+    count_events,
+    prometheus_increase,
+    prometheus_sum,
+)
 from tests.support.timeouts import WAIT_TIMEOUT_S
+from tests.support.waiting import wait_until
 
 CATALOG = """
 catalog: shop
@@ -36,6 +47,8 @@ events:
   shop.order: {{brief: An order, measurements: [price], metadata: [country], log: false}}
 metrics:
   shop.orders: {{brief: Orders, instrument: counter, event: shop.order, tags: [country]}}
+  shop.last_price:
+    {{brief: Last price, instrument: last_value, event: shop.order, measurement: price}}
   shop.price:
     {{brief: Prices, instrument: histogram, event: shop.order, measurement: price,
      buckets: {buckets}}}
@@ -51,7 +64,8 @@ PRICES = (0.0, 0.1, 3.3, 70.0, 1e6)
 
 KILL_POINT_FILES = ("export_stream.py", "service_totals.py", "reading_and_writing.py")
 """A step with `killed_at` kills its worker after that many lines of these files."""
-MAX_KILL_POINT = 200
+MAX_KILL_POINT = 320
+INCREASE = "Prometheus's increase()"
 
 _context = multiprocessing.get_context("forkserver")
 _context.set_forkserver_preload([__name__, "heliograph.otel.setup"])
@@ -59,7 +73,14 @@ _context.set_forkserver_preload([__name__, "heliograph.otel.setup"])
 
 def generate(rng):
     actions = {"start": 4, "record": 6, "export": 4, "flush": 1, "stop": 2, "kill": 1}
-    actions |= {"deploy": 2, "upgrade": 0.5}
+    actions |= {
+        "deploy": 2,
+        "upgrade": 0.5,
+        "outage": 1,
+        "downtime": 0.5,
+        "move": 0.5,
+        "delete": 0.5,
+    }
     chosen = ["start", *rng.choices(list(actions), list(actions.values()), k=rng.randint(8, 24))]
     settings = draw_options(rng, 0.25, stable_id=[True])
     return Scenario(*(generate_step(rng, action) for action in chosen), **settings)
@@ -67,14 +88,14 @@ def generate(rng):
 
 def generate_step(rng, action):
     options = {}
-    if action in {"start", "deploy", "upgrade"}:
+    if action in {"start", "deploy", "upgrade", "outage", "downtime", "move"}:
         options |= draw_options(rng, 0.8, release=range(len(BUCKETS)))
         options |= draw_options(rng, 0.2, role=["tasks"])
-    else:
+    elif action != "delete":
         options |= draw_options(rng, 0.7, worker=[1, 2, 3])
     if action == "record":
         options |= draw_options(rng, 0.5, count=[2, 7], country=["fr"], price=PRICES)
-    elif action != "kill":
+    elif action not in {"kill", "outage", "delete"}:
         options |= draw_options(rng, 0.3, killed_at=range(MAX_KILL_POINT))
     return Step(action, **options)
 
@@ -97,13 +118,15 @@ class KillSwitch:
         return self._trace
 
 
-def serve(connection, settings, killed_at):
+def serve(connection, settings, killed_at, is_backend_up):
     """Run a worker, which responds to each command with the directory's number of orders."""
     pipeline_metrics._ELECTION_INTERVAL_S = 3600
     switch = KillSwitch(killed_at)
     bridge = otel.configure(service_name="shop", signals=["metrics"], **settings)
     [aggregate] = attached()
     aggregate.workers.join()
+    if is_backend_up:  # a stream that has just ended is sent in the background
+        wait_until(lambda: not bridge.health().signals["metrics"].queued)
     while True:
         switch.remaining_lines = None
         orders = [metric for metric in aggregate.collect() if metric.name == "shop.orders"]
@@ -114,18 +137,19 @@ def serve(connection, settings, killed_at):
             for _ in range(count):
                 execute("shop.order", {"price": price}, {"country": country})
         elif command == "stop":
-            assert bridge.shutdown(WAIT_TIMEOUT_S)
+            assert bool(bridge.shutdown(WAIT_TIMEOUT_S)) is arguments[0]
             return
         elif command == "flush" or aggregate.workers.exports():
-            assert bridge.flush(WAIT_TIMEOUT_S)
+            assert bool(bridge.flush(WAIT_TIMEOUT_S)) is arguments[0]
 
 
 class Worker:
-    def __init__(self, release, settings, killed_at):
+    def __init__(self, release, settings, killed_at, is_backend_up):
         self.release = release
         self.attributes = settings["resource_attributes"]
         self.connection, other_end = _context.Pipe()
-        self.process = _context.Process(target=serve, args=(other_end, settings, killed_at))
+        arguments = (other_end, settings, killed_at, is_backend_up)
+        self.process = _context.Process(target=serve, args=arguments)
         self.process.start()
         other_end.close()
 
@@ -144,6 +168,15 @@ class Service:
         """The number of orders since the last export."""
         self.losable = 0
         """The number of those that may never arrive."""
+        self.may_lack_zeros = False
+        """Whether a worker has exited with zeros that it couldn't deliver."""
+        self.may_lack_markers = False
+        """Whether a stream may have been lost, or its worker killed, before it was ended."""
+        self.deleted = 0
+        """The number of orders in directories that were deleted."""
+        self.endpoint = collector.endpoint()
+        self.forgotten = []
+        """The metrics of earlier backends, and of times that the backend no longer remembers."""
         self.counted = Counter()
         self.checked_exports = 0
         self.resources = set()
@@ -157,28 +190,77 @@ class Service:
         if self.stable_id:
             attributes["service.instance.id"] = "shop-1"
         settings = {
-            "endpoint": self.collector.http,
+            "endpoint": self.endpoint,
             "catalogs": [catalog],
             "multiprocess_dir": self.directory / "shared",
             "resource_attributes": attributes,
         }
         self.resources.add(repr(attributes))
-        if not self.workers and len(self.resources) > 1:  # the last worker may have been killed
-            self.losable = self.unsent
-        self.workers.append(Worker(release, settings, killed_at))
+        self.workers.append(Worker(release, settings, killed_at, not self.collector.is_down))
         self._wait_for(self.workers[-1])
 
     def deploy(self, **options):
         """Replace all workers without an overlap."""
+        self._stop_all()
+        self.start(**options)
+
+    def outage(self, **options):
+        """Record and deploy while the backend is down, and export once it has recovered."""
+        self.collector.is_down = True
+        self.record(count=3)
+        self.deploy(**options)
+        self.record(count=2, country="nl")
+        self.export()
+        self.collector.is_down = False
+        self.may_lack_zeros = True
+        self.export()
+
+    def downtime(self, **options):
+        """Deploy after the service has been stopped for two hours."""
+        self._abandon_stream()
+        if (stream := self.directory / "shared/stream.json").exists():
+            os.utime(stream, (0, time.time() - 7200))
+        self.start(**options)
+
+    def move(self, **options):
+        """Deploy with the endpoint of an empty backend."""
+        self._abandon_stream()
+        self.endpoint += "/next"
+        self.start(**options)
+
+    def delete(self):
+        """Delete the directory under the running workers, which notice it at their next export."""
+        if not self.workers:
+            return
+        shutil.rmtree(self.directory / "shared")
+        self.deleted = self.recorded["shop.orders"]
+        self.may_lack_markers = True
+        self.losable = self.unsent
+        self.resources.add("unknown")
+        # The new directory's zeros may be stamped some milliseconds before its creation.
+        earliest = time.monotonic() + 0.05
+        wait_until(lambda: time.monotonic() > earliest)
+        for worker in range(len(self.workers)):
+            self.flush(worker)
+
+    def _stop_all(self):
         while self.workers:
             self.stop()
-        self.start(**options)
+
+    def _abandon_stream(self):
+        self._stop_all()
+        self.losable = self.unsent  # the last worker may have been killed
+        self.resources.add("unknown")
+        self.forgotten.append(self.collector.metrics)
+        self.collector.metrics = []
+        self.checked_exports = 0
 
     def upgrade(self, **options):
         """Deploy to a directory that records no stream, like those of 0.10.0."""
-        while self.workers:
-            self.stop()
+        self._stop_all()
         (self.directory / "shared/stream.json").unlink(missing_ok=True)
+        self.losable = self.unsent  # the last worker may have been killed
+        self.may_lack_markers = True
         self.resources.add("unknown")
         self.start(**options)
 
@@ -192,13 +274,13 @@ class Service:
 
     def export(self, worker=0, killed_at=None):
         """Let a worker hold an election, and export if it is the leader."""
-        self._send("export", worker, killed_at)
+        self._send("export", worker, killed_at, not self.collector.is_down)
 
     def flush(self, worker=0, killed_at=None):
-        self._send("flush", worker, killed_at)
+        self._send("flush", worker, killed_at, not self.collector.is_down)
 
     def stop(self, worker=0, killed_at=None):
-        self._send("stop", worker, killed_at)
+        self._send("stop", worker, killed_at, not self.collector.is_down)
 
     def kill(self, worker=0):
         if self.workers:
@@ -219,10 +301,12 @@ class Service:
             self._remove(worker)
             if worker.process.exitcode == -signal.SIGKILL:
                 self.losable = self.unsent
+                self.may_lack_zeros = True
+                self.may_lack_markers = True
             elif worker.process.exitcode:
                 self.violations["worker-fails"] = f"exit code {worker.process.exitcode}"
         else:
-            if total != self.recorded["shop.orders"]:
+            if total != self.recorded["shop.orders"] - self.deleted:
                 self.violations["totals-change"] = f"{total} for {self.recorded}"
         self._check_exports()
 
@@ -241,11 +325,14 @@ class Service:
             for point in metric.points:
                 self._check_histogram(point)
         self.checked_exports = len(metrics)
-        for consumer in CONSUMERS:
-            # With a stable ID, these only notice a restart from zero if the value drops.
-            may_miss_restart = self.stable_id and consumer != "cumulativetodelta"
+        for consumer in (*CONSUMERS, INCREASE):
+            # With a stable ID, a restart without its zero is only noticed if the value drops.
+            ignores_start = self.stable_id and consumer != "cumulativetodelta"
+            needs_zeros = consumer == INCREASE or ignores_start
+            may_miss_restart = needs_zeros and self.may_lack_zeros
             for name, recorded in self.recorded.items():
-                counted = count_events(metrics, name, consumer)
+                periods = (*self.forgotten, metrics)
+                counted = sum(count(period, name, consumer) for period in periods)
                 increase = counted - self.counted[consumer, name]
                 self.counted[consumer, name] = counted
                 example = f"{consumer} adds {increase} of {self.unsent} to {name}"
@@ -255,6 +342,7 @@ class Service:
                 if is_incomplete and name in PERMANENT_METRICS and not may_miss_restart:
                     self.violations.setdefault("lost", example)
         self.unsent = self.losable = 0
+        self.may_lack_zeros = False
 
     def _check_histogram(self, point):
         if not isinstance(point, NumberPoint):
@@ -273,6 +361,9 @@ class Service:
         self.export()
         if self.unsent:
             self.violations["no-export"] = f"{self.unsent} orders are unsent"
+        price = prometheus_sum(self.collector.metrics, "shop.last_price")
+        if price != 1.5 and not self.may_lack_markers:
+            self.violations["doubled-gauge"] = f"{price} for 1.5"
         resource = self.collector.metrics[-1].source.resource
         if not resource.items() >= self.workers[0].attributes.items():
             self.violations["stale-resource"] = repr(resource)
@@ -281,8 +372,15 @@ class Service:
             self.violations["needless-stream"] = repr(instances)
 
 
+def count(metrics, name, consumer):
+    if consumer == INCREASE:
+        return prometheus_increase(metrics, name)
+    return count_events(metrics, name, consumer)
+
+
 def run(scenario):
-    with tempfile.TemporaryDirectory() as directory, FakeCollector() as collector:
+    collector = MetricsBackend()
+    with tempfile.TemporaryDirectory() as directory, serve_otlp_http(receiver=collector):
         service = Service(Path(directory), collector, **scenario.settings)
         try:
             for step in scenario.steps:

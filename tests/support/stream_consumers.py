@@ -3,7 +3,24 @@
 
 from __future__ import annotations
 
-from heliograph.apps.collect import NumberPoint
+from heliograph.apps.collect import NumberPoint, decode
+from tests.support.scripted_collector import Response, ScriptedCollector
+
+
+class MetricsBackend(ScriptedCollector):
+    """Stores all accepted points, including the first zeros that `FakeCollector` omits."""
+
+    def __init__(self):
+        super().__init__()
+        self.metrics = []
+        self.is_down = False
+
+    def choose_response(self, signal, request):
+        if self.is_down:
+            return Response(503)
+        if signal == "metrics":
+            self.metrics += decode(signal, request.SerializeToString(), "protobuf").metrics
+        return Response()
 
 
 def _job_and_instance(source):
@@ -35,10 +52,35 @@ def count_increase(values):
 
 def count_events(metrics, name, consumer):
     """Return a consumer's total for a counter, or for a histogram's count."""
+    series = _group_samples(metrics, name, consumer)
+    return sum(count_increase(value for _, value in samples) for samples in series)
+
+
+def prometheus_increase(metrics, name):
+    """Return `sum(increase(name[...]))` over all samples, without extrapolation.
+
+    A series' first sample is only a reference. Prometheus rejects a sample unless its millisecond
+    is later than that of the previous one, so this fails on such a sample.
+    """
+    total = 0
+    for samples in _group_samples(metrics, name, "Prometheus"):
+        times, values = zip(*samples, strict=True)
+        assert list(times) == sorted(set(times)), f"out of order: {name} {samples}"
+        total += count_increase(values) - values[0]
+    return total
+
+
+def prometheus_sum(metrics, name):
+    """Return `sum(name)` for a gauge: that of the latest samples that aren't staleness markers."""
+    return sum(samples[-1][1] or 0 for samples in _group_samples(metrics, name, "Prometheus"))
+
+
+def _group_samples(metrics, name, consumer):
+    """Return the time in milliseconds and the value of each sample, in a list for each series."""
     series = {}
     for metric in metrics:
         for point in metric.points if metric.name == name else ():
             key = CONSUMERS[consumer](metric.source, point), sorted(point.attributes.items())
             value = point.value if isinstance(point, NumberPoint) else point.count
-            series.setdefault(repr(key), []).append(value)
-    return sum(map(count_increase, series.values()))
+            series.setdefault(repr(key), []).append((point.time // 10**6, value))
+    return series.values()

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,9 @@ from heliograph import metrics, web
 from heliograph.web.metrics_endpoint import show_metrics
 from heliograph.web.routes import WebRequest
 from tests.support.exporting import running_app
+from tests.support.http_client import http_request
 from tests.support.processes import run_process
+from tests.support.scraping import parse_samples
 
 
 def test_endpoint_serves_process_metrics_in_both_formats() -> None:
@@ -130,32 +133,58 @@ def test_target_info_has_one_sample_with_the_resource(
 SERVICE = """
 from heliograph import otel, web
 
-otel.configure("none", service_name="shop", catalogs="heliograph")
+otel.configure("none", service_name="shop", catalogs="heliograph").flush()
 wsgi = web.wsgi()
 asgi = web.asgi()
+"""
+
+
+GUNICORN = "gunicorn service:wsgi --bind 127.0.0.1:{port} --workers 2"
+OWN_AGGREGATE = """
+from heliograph import metrics
+own = metrics.Aggregate([metrics.counter("shop.own", event="shop.order")])
+own.attach()
 """
 
 
 @pytest.mark.thorough
 @pytest.mark.skipif(sys.platform == "win32", reason="running_app requires POSIX")
 @pytest.mark.parametrize(
-    ("command", "is_shared", "warns"),
+    ("command", "directory", "extra", "fix"),
     [
-        ("gunicorn service:wsgi --bind 127.0.0.1:{port} --workers 2", False, True),
-        ("gunicorn service:wsgi --bind 127.0.0.1:{port} --workers 2", True, False),
-        ("uvicorn service:asgi --port {port} --workers 2", False, True),
-        ("uvicorn service:asgi --port {port}", False, False),
+        (GUNICORN, "", "", "HELIOGRAPH_MULTIPROCESS_DIR"),
+        (GUNICORN, "shared", "", None),
+        (GUNICORN, "service.py/unusable", "", "HELIOGRAPH_MULTIPROCESS_DIR"),
+        (GUNICORN, "shared", OWN_AGGREGATE, "metrics="),
+        ("uvicorn service:asgi --port {port} --workers 2", "", "", "HELIOGRAPH_MULTIPROCESS_DIR"),
+        ("uvicorn service:asgi --port {port}", "", "", None),
     ],
+    ids=["gunicorn", "shared", "unusable", "own aggregate", "uvicorn", "one worker"],
 )
-def test_one_of_several_workers_warns_once_without_a_shared_directory(
-    command: str, is_shared: bool, warns: bool, tmp_path: Path
-) -> None:
-    (tmp_path / "service.py").write_text(SERVICE, "utf-8")
-    directory = str(tmp_path / "shared") if is_shared else ""
+def test_scrape_of_part_of_a_total_is_refused_with_the_fix(
+    command, directory, extra, fix, tmp_path
+):
+    (tmp_path / "service.py").write_text(SERVICE + extra, "utf-8")
     with running_app(command, cwd=tmp_path, HELIOGRAPH_MULTIPROCESS_DIR=directory) as app:
-        for _ in range(5):
-            app.request("/metrics")
-        warnings = [line for line in app.output().splitlines() if "MULTIPROCESS_DIR" in line]
+        response = http_request(f"http://127.0.0.1:{app.port}/metrics")
 
-    assert bool(warnings) is warns
-    assert len(set(warnings)) == len(warnings)  # each one names its process
+        assert response.status == (200 if fix is None else 503)
+        if fix is not None:
+            assert fix in response.body.decode()
+            assert fix in app.output()
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(sys.platform != "linux", reason="the master's age is read from /proc")
+def test_recycled_workers_report_their_masters_uptime(tmp_path):
+    (tmp_path / "service.py").write_text(SERVICE, "utf-8")
+    command = "gunicorn service:wsgi --bind 127.0.0.1:{port} --max-requests 1"
+    with running_app(command, cwd=tmp_path) as app:
+        app.request("/metrics")
+        started_before = time.monotonic()
+        app.request("/metrics")
+        minimum_s = time.monotonic() - started_before
+
+        (uptime_s,) = parse_samples(app.request("/metrics"), "heliograph_service_uptime").values()
+
+    assert uptime_s > minimum_s

@@ -216,7 +216,7 @@ def test_unreadable_totals_get_no_zeros(collector, tmp_path, monkeypatch, code):
     ):
         patch.setattr(Totals, "collect", fail)
 
-        assert scrape("mill_") == {}
+        assert "mill_" not in scrape_text()
 
 
 SCRAPING = """

@@ -53,7 +53,7 @@ def test_deleting_a_full_directory_does_not_double_the_totals(
     shutil.rmtree(tmp_path / "metrics")
     worker.aggregate.share_again()
 
-    assert worker.read() == {("shop.orders", "de"): 1, ("shop.orders", "fr"): 1}
+    assert worker.read() == {("shop.orders", "fr"): 1}  # only that series was never reported
 
 
 def test_recreated_directory_is_not_read_with_the_old_index(tmp_path: Path) -> None:

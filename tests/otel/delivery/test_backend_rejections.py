@@ -173,7 +173,7 @@ def test_invalid_label_name_only_drops_its_points(buffered, tmp_path):
     with serve_otlp_http(receiver=prometheus):
         completed = run_script(INVALID_LABEL_SERVICE, export_to=prometheus, **variables)
 
-    assert set(prometheus.values("orders")) == {1, 2, 3}
+    assert set(prometheus.values("orders")) == {0, 1, 2, 3}
     assert "label name" in completed.stderr
 
 

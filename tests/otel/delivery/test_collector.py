@@ -101,7 +101,8 @@ def test_signals_pass_through_a_real_collector(
     assert loaves.monotonic is True
     (number,) = loaves.points
     assert isinstance(number, NumberPoint)
-    assert (number.value, number.attributes) == (40, {"bakery.oven": "large"})
+    assert number.value == 40
+    assert number.attributes == {"bakery.oven": "large", "deployment.environment.name": "test"}
     assert (duration.unit, duration.kind) == ("s", "histogram")
     (histogram,) = duration.points
     assert isinstance(histogram, HistogramPoint)

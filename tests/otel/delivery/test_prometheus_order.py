@@ -81,7 +81,7 @@ def test_readings_around_a_collection_are_stored(
 
     assert {request.response.status for request in prometheus.received} == {200}
     assert sorted(prometheus.values("plant.level")) == levels
-    assert prometheus.values("plant.alarms") == [1, 2, 3]
+    assert prometheus.values("plant.alarms") == [0, 1, 2, 3]
 
 
 @pytest.mark.medium

@@ -64,7 +64,7 @@ class RegistryMirror:
         self._gauges = {}
         replaced = list(hooks.series.values())
         for definition in [series.definition for series in replaced]:
-            record = aggregate.recorder(definition)
+            record = aggregate.recorder(definition, is_observed=True)
             hooks.series[definition.name] = SharedSeries(aggregate, definition, record)
         wait_until_unused(replaced)
         for metric in filter(stores_values, collectors()):
@@ -103,7 +103,7 @@ class RegistryMirror:
         series = hooks.series.get(definition.name)
         if series is None:
             try:
-                record = self._aggregate.recorder(definition)
+                record = self._aggregate.recorder(definition, is_observed=True)
             except DefinitionError as failure:
                 _log.warning("A metric of prometheus_client is not shared by workers: %s", failure)
                 return None
