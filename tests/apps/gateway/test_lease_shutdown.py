@@ -110,6 +110,16 @@ async def test_lease_that_expires_during_a_stop_does_not_overwrite_an_operators_
 
 @pytest.mark.medium
 @virtual_time
+async def test_value_beyond_a_new_limit_is_not_restored(tmp_path):
+    async with leased(tmp_path) as (gateway, device):
+        gateway.config["devices"]["pump"]["writes"]["limit"]["maximum"] = LEASED - 1
+        await gateway.restart()
+        await asyncio.sleep(SETTLED_S)
+        assert set(written(device)[1:]) == {SAFE}
+
+
+@pytest.mark.medium
+@virtual_time
 async def test_stop_ends_a_write_only_lease(tmp_path):
     async with leased(tmp_path, "command") as (gateway, device):
         await gateway.restart()
