@@ -435,3 +435,28 @@ def test_tiles_do_not_truncate_names(chromium: Browser) -> None:
         page.wait("document.querySelector('.tile')")
         names = "[...document.querySelectorAll('.tile .head b, .tile .name')]"
         assert page.do(f"{names}.filter((name) => name.scrollWidth > name.clientWidth).length") == 0
+
+
+@real_time
+async def test_real_gateway_shows_a_disabled_device_and_long_integers(
+    chromium: Browser, tmp_path: Path
+) -> None:
+    schema = """input_registers:
+      serial: {address: 0, codec: uint64}
+      batch: {address: 4, codec: uint64}"""
+    values = {"serial": 1234567890123456, "batch": 1234567890123}
+
+    def check_page(url: str) -> None:
+        with chromium.page(url) as page:
+            page.wait("document.querySelector('#needs')")
+            assert "1 turned off" in page.text("#verdict")
+            assert "twin is turned off" in page.text("#needs")
+            assert "1234567890123456" in page.text("body")
+            assert "1,234,567,890,123" in page.text("body")
+            assert page.errors == []
+
+    async with serve_device(tmp_path, schema, values) as (_, document):
+        document["devices"]["twin"] = document["devices"]["pump"]
+        async with run_gateway(tmp_path, {**document, "page": "127.0.0.1:0"}) as run:
+            await run.wait_for_device("pump")
+            await asyncio.to_thread(check_page, await run.page_url())
