@@ -9,6 +9,7 @@ from tests.support.processes import run_python
 IMPORT = "from heliograph.modboss import Device, Link, Schema, Tcp, holding_register"
 PATCH = "from gevent import monkey; monkey.patch_all()"
 CLIENT = """
+import asyncio
 import sys
 import gevent
 import heliograph
@@ -31,6 +32,7 @@ with Link(transport) as link:
     heliograph.attach("test", "modboss.link.connected", read_in_handler)
     print(Device(Kiln, link).read("heat"))
 device.close()
+print(asyncio.run(asyncio.sleep(0.01, "other loops still run")))
 """
 
 
@@ -41,4 +43,9 @@ def test_device_serves_several_greenlets(setup: list[str]) -> None:
     with VirtualServer(VirtualDevice(raw={"holding_register": {0: [640]}})) as server:
         output = run_python("-c", "\n".join([*setup, CLIENT]), str(server.port))
 
-    assert output.splitlines()[-3:] == ["[640, 640, 640]", "the handler may not block", "700"]
+    assert output.splitlines()[-4:] == [
+        "[640, 640, 640]",
+        "the handler may not block",
+        "700",
+        "other loops still run",
+    ]
