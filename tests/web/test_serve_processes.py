@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import multiprocessing
 import os
 import re
 import signal
@@ -158,6 +159,7 @@ def test_service_with_another_directory_gets_an_error(
     start: Start, port: int, tmp_path: Path
 ) -> None:
     read_line(start(WORKER))
+    (tmp_path / "other").mkdir(0o700)  # without it, a root worker keeps trying
 
     other = start(WORKER, HELIOGRAPH_MULTIPROCESS_DIR=str(tmp_path / "other"))
 
@@ -236,3 +238,34 @@ server.shutdown()
 
 def test_importing_the_package_does_not_load_the_server() -> None:
     run_python("-c", "import sys, heliograph.web; assert 'http.server' not in sys.modules")
+
+
+UNSHARED_POOL = """
+import multiprocessing, sys
+import heliograph
+from heliograph import otel, web
+
+def jam(_):
+    heliograph.execute("mill.jammed", {})
+
+if __name__ == "__main__":
+    otel.configure("none", service_name="mill", catalogs=["mill.yaml"])
+    with multiprocessing.get_context(sys.argv[1]).Pool(1) as pool:
+        pool.map(str, [1])
+        web.scrape()
+        pool.map(jam, [1])
+    try:
+        web.scrape()
+    except RuntimeError as error:
+        print(error)
+"""
+
+
+@pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
+def test_scrape_is_refused_once_a_pool_has_recorded_a_metric(method: str, tmp_path: Path) -> None:
+    (tmp_path / "mill.yaml").write_text(CATALOG, "utf-8")
+    (tmp_path / "pool.py").write_text(UNSHARED_POOL, "utf-8")
+
+    output = run_python("pool.py", method, cwd=tmp_path)
+
+    assert "HELIOGRAPH_MULTIPROCESS_DIR" in output
