@@ -24,7 +24,7 @@ from heliograph.otel.backends.bridge_monitor import BridgeMonitor
 from tests.support.exporting import exporting
 from tests.support.http_client import http_get
 from tests.support.ports import free_port, is_listening
-from tests.support.processes import EXAMPLES
+from tests.support.processes import EXAMPLES, run_process
 from tests.support.service_releases import ORDERS, run_releases
 from tests.support.stream_consumers import count_increase
 from tests.support.waiting import wait_until
@@ -57,6 +57,8 @@ class Pipeline:
         """Return a shipped file, with free ports and a short scrape interval."""
         text = (OBSERVABILITY / "collector" / name).read_text("utf-8")
         text = re.sub(r"(?<=127\.0\.0\.1:)\d+", lambda port: str(self._port(int(port[0]))), text)
+        if "version 2.42." in run_process(self._prometheus, "--version").stdout:
+            text = re.sub(r".*track_timestamps_staleness.*\n", "", text)
         return text.replace("scrape_interval: 15s", "scrape_interval: 1s")
 
     def start(self, mode, collector_config=None, prometheus_config=None):

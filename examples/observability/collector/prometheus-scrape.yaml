@@ -2,6 +2,7 @@
 scrape_configs:
   - job_name: collector
     honor_labels: true  # keeps each service's job and instance
+    track_timestamps_staleness: true  # ends a release's old series; delete it for Prometheus 2.42
     scrape_interval: 15s
     static_configs: [{targets: ["127.0.0.1:8889"]}]
 rule_files: [alerts/*.yaml, built-in/*.yaml, notifications/rules.yaml]
