@@ -62,11 +62,11 @@ def test_async_generator_keeps_its_children(serve, collector):
     assert collector.span("shop.report").parent_id == collector.span("GET /report").span_id
 
 
-def test_synchronous_generator_only_keeps_its_first_child(serve, collector):
+def test_synchronous_generator_keeps_its_children(serve, collector):
     with serve({"async def generate_report": "def generate_report", QUERY: "pass"}) as app:
         app.request("/report?pages=3")
 
-    assert count_children(collector) == 1
+    assert count_children(collector) == 3
 
 
 def test_disconnect_is_not_a_failure(serve, collector):
