@@ -185,6 +185,13 @@ def test_draft_has_no_ambiguous_definition(draft, rows):
     assert draft.load()
 
 
+def test_write_only_byte_next_to_a_bit_is_omitted_instead_of_read(draft):
+    report = draft.create(["Address,Name,Type,Size,Access", "0,Reset,U8,1,WO", "0,Fan,,Bit 9,R"])
+
+    assert "reset: it is write-only" in report.err
+    assert [*draft.load()] == ["fan"]
+
+
 def test_table_without_a_name_column_gets_the_missing_option(draft):
     rows = ["Register,Value", "0,Flow", "1,Level"]
     assert "--column Value=name" in draft.create(rows, status=1).err
