@@ -143,9 +143,9 @@ def test_returning_series_has_a_new_start_time(start_export, prometheus, sell, r
     sell("north")
     assert bridge.flush(WAIT_TIMEOUT_S)
 
-    assert prometheus.values("shop.sales") == [2, 2, 1]
+    assert prometheus.values("shop.sales") == [0, 2, 2, 1]
     for name in TOTALS:
-        first, final, returned = prometheus.points(name)
+        *_, first, final, returned = prometheus.points(name)
         assert first.start_time_unix_nano == final.start_time_unix_nano, name
         assert returned.start_time_unix_nano >= final.time_unix_nano, name
 

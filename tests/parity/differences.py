@@ -83,6 +83,12 @@ class Difference(Enum):
         "shared",
         "sdk",
     )
+    EMPTY_DISTRIBUTIONS = (
+        "A distribution that skips such an event is pushed as an empty series",
+        "opentelemetry/limits.md#multiprocess-metrics",
+        "shared otlp",
+        "sdk",
+    )
     STATE_PER_WORKER = (
         "Up-down counters, and gauges that set workers, combine the values of the live workers",
         "opentelemetry/multiprocess.md#aggregation",

@@ -31,11 +31,7 @@ def predict(rounds: Sequence[Round], output: str, rules: Collection[Difference])
     """Return the facts that `output`, which is "otlp" or "scrape", shows after each round."""
     if Difference.NOTHING_SERVED in rules:
         return [Facts() for _ in rounds]
-    models = [
-        MetricModel(metric, output, rules)
-        for metric in METRICS
-        if not (metric.needs_catalog and Difference.NO_CATALOG_OPTIONS in rules)
-    ]
+    models = [MetricModel(metric, output, rules) for metric in _select_metrics(rules)]
     predictions = []
     for round_ in rounds:
         operations = [operation for root in round_.operations for operation in root.walk()]
@@ -48,6 +44,17 @@ def predict(rounds: Sequence[Round], output: str, rules: Collection[Difference])
             model.report(facts)
         predictions.append(facts)
     return predictions
+
+
+def _select_metrics(rules: Collection[Difference]) -> list[Metric]:
+    has_catalog = Difference.NO_CATALOG_OPTIONS not in rules
+    return [metric for metric in METRICS if has_catalog or not metric.needs_catalog]
+
+
+def _signature(metric: Metric) -> object:
+    """Return a value that is equal for metrics whose series are created together."""
+    options = ("keep", "drop", "cardinality_limit", "ended_by")
+    return metric.event, metric.tags, [metric.options.get(name) for name in options]
 
 
 class MetricModel:
@@ -82,7 +89,7 @@ class MetricModel:
             if value is not None:
                 observation = Observation(worker, value)
                 self._series.setdefault(self._labels(operation), []).append(observation)
-            elif self._starts_with_skipped_value():
+            elif self._starts_with_skipped_value(operation):
                 self._series.setdefault(self._labels(operation), [])
 
     def remove_values(self, worker: int | None, labels: Labels | None = None) -> None:
@@ -96,15 +103,18 @@ class MetricModel:
             return False
         return self._metric.instrument == "sum" or "workers" in self._options
 
-    def _starts_with_skipped_value(self) -> bool:
-        """Return whether this is a sum whose series another metric of the same events creates."""
+    def _starts_with_skipped_value(self, operation: Operation) -> bool:
+        """Return whether this is a total whose series another metric creates for this event."""
         metric = self._metric
-        if Difference.SKIPPED_VALUE_STARTS_SUM not in self._rules or metric.instrument != "sum":
+        is_sum = metric.instrument == "sum"
+        rule = Difference.SKIPPED_VALUE_STARTS_SUM if is_sum else Difference.EMPTY_DISTRIBUTIONS
+        if rule not in self._rules or not metric.is_total:
             return False
-        counters = [
-            other for other in METRICS if other.instrument == "counter" and not other.options
-        ]
-        return any((other.event, other.tags) == (metric.event, metric.tags) for other in counters)
+        return any(
+            MetricModel(other, "otlp", self._rules)._value(operation) is not None
+            for other in _select_metrics(self._rules)
+            if _signature(other) == _signature(metric)
+        )
 
     def _passes_filter(self, operation: Operation) -> bool:
         if "keep" in self._options:
@@ -172,7 +182,7 @@ class MetricModel:
             parts["sum"] = sum(values)
         if not (is_signed and Difference.NO_COUNT_WITH_NEGATIVE_BOUND in self._rules):
             parts["count"] = len(values)
-        if not self._is_scraped:  # Prometheus has no place for these
+        if values and not self._is_scraped:  # Prometheus has no place for these
             parts |= {"min": min(values), "max": max(values)}
         return parts
 

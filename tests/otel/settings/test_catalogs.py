@@ -201,7 +201,7 @@ def test_renamed_event_is_exported_under_its_current_name(project, caplog, recei
         with telemetry.span("ferry.trip"), telemetry.span("ferry.cross"):
             telemetry.execute("ferry.ticket.bought", {"count": 10})
     logs, spans = receiver.accepted("logs"), receiver.accepted("traces")
-    (sold,) = [each for each in receiver.accepted("metrics") if each.name == "ferry.sold"]
+    _zero, sold = [each for each in receiver.accepted("metrics") if each.name == "ferry.sold"]
 
     assert [each.event_name for each in logs] == ["ferry.ticket.sold"] * 2
     assert sold.sum.data_points[0].as_int == 11
