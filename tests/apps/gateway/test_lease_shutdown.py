@@ -109,6 +109,34 @@ async def test_lease_that_expires_during_a_stop_does_not_overwrite_an_operators_
 
 
 @pytest.mark.medium
+@pytest.mark.parametrize(("repeats", "expected"), [(False, LOCKOUT), (True, LEASED)])
+@virtual_time
+async def test_change_during_a_stop_is_kept_unless_a_watchdog_explains_it(
+    tmp_path, repeats, expected
+):
+    async with leased(tmp_path, repeats=repeats) as (gateway, device):
+        await gateway.stop()
+        device["limit"] = LOCKOUT
+        with capture("gateway.write.overruled") as overruled:
+            await start(gateway)
+            await asyncio.sleep(SETTLED_S)
+        assert (device["limit"], len(overruled)) == (expected, 0 if repeats else 1)
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_default_of_a_device_that_was_off_at_the_next_start_is_replaced(tmp_path):
+    async with leased(tmp_path) as (gateway, device):
+        await gateway.stop()
+        device["limit"] = 100
+        with device.inject(Silence(skip_execution=True)):
+            await start(gateway)
+            await asyncio.sleep(40)
+        await asyncio.sleep(SETTLED_S)
+        assert device["limit"] == LEASED
+
+
+@pytest.mark.medium
 @virtual_time
 async def test_value_beyond_a_new_limit_is_not_restored(tmp_path):
     async with leased(tmp_path) as (gateway, device):
