@@ -355,6 +355,22 @@ with lock:
 """
 
 
+@pytest.mark.medium
+def test_sigterm_reaches_a_handler_that_is_installed_during_the_flush(
+    receiver: ScriptedCollector,
+) -> None:
+    """A server's worker may be stopped while it imports the application."""
+    starts_serving = """
+    signal.signal(signal.SIGTERM, lambda *_: os._exit(3))
+for _ in range(300):
+    threading.Event().wait(0.1)
+os._exit(1)
+"""
+    program = PRELUDE + "from heliograph import otel" + INTERRUPTED + starts_serving
+
+    assert run_and_collect_schemas(receiver, program, status=3) == ["ended before"]
+
+
 MISSES_ONE = """
 send, calls = os.kill, []
 
