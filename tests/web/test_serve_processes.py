@@ -269,3 +269,39 @@ def test_scrape_is_refused_once_a_pool_has_recorded_a_metric(method: str, tmp_pa
     output = run_python("pool.py", method, cwd=tmp_path)
 
     assert "HELIOGRAPH_MULTIPROCESS_DIR" in output
+
+
+SERVER_IN_A_CHILD = """
+import multiprocessing, sys
+import heliograph
+from heliograph import otel, web
+
+def jam(_):
+    heliograph.execute("mill.jammed", {})
+
+def serve():
+    jam(1)
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        pool.map(str, [1])
+        web.scrape()
+        pool.map(jam, [1])
+    try:
+        web.scrape()
+    except RuntimeError as error:
+        print(error)
+
+if __name__ == "__main__":
+    otel.configure("none", service_name="mill", catalogs=["mill.yaml"])
+    server = multiprocessing.get_context("spawn").Process(target=serve)
+    server.start()
+    server.join()
+    sys.exit(server.exitcode)
+"""
+
+
+@pytest.mark.medium
+def test_spawned_server_does_not_take_its_own_metrics_for_its_childrens(tmp_path: Path) -> None:
+    (tmp_path / "mill.yaml").write_text(CATALOG, "utf-8")
+    (tmp_path / "server.py").write_text(SERVER_IN_A_CHILD, "utf-8")
+
+    assert "HELIOGRAPH_MULTIPROCESS_DIR" in run_python("server.py", cwd=tmp_path)
