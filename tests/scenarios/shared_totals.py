@@ -212,7 +212,6 @@ class Service:
         self.record(count=2, country="nl")
         self.export()
         self.collector.is_down = False
-        self.may_lack_zeros = True
         self.export()
 
     def downtime(self, **options):

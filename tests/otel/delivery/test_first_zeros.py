@@ -6,6 +6,7 @@ import sys
 
 import pytest
 
+from heliograph.metrics import Aggregate
 from heliograph.store import DiskBuffer
 from tests.support.exporting import exporting, run_script
 from tests.support.scripted_collector import serve_otlp_http
@@ -86,6 +87,43 @@ def test_zero_follows_the_previous_export_rather_than_the_first_event(backend, s
     assert previous.time < zero.time < value.time
 
 
+def test_zero_survives_readings_that_are_buffered_during_the_collection(
+    backend, sharing, monkeypatch
+):
+    with exporting(backend, CATALOG, **sharing) as app:
+        zeros = app.bridge._backend.pipeline._aggregated.zeros
+        ended = Aggregate.ended
+
+        def buffer_readings(*arguments):
+            zeros.note_sent()
+            return ended(*arguments)
+
+        monkeypatch.setattr(Aggregate, "ended", buffer_readings)
+        fire(app, 3)
+
+    assert increases(backend) == {3}
+
+
+@posix_only
+def test_series_that_starts_while_the_directory_is_read_gets_a_zero(backend, tmp_path, monkeypatch):
+    from heliograph.metrics.shared.worker_totals import Totals
+
+    refresh_index = Totals._refresh_index
+
+    def refresh_and_fire(totals):
+        monkeypatch.setattr(Totals, "_refresh_index", refresh_index)
+        refresh_index(totals)
+        fire(app, 5, "bottom")
+
+    with exporting(backend, CATALOG, multiprocess_dir=tmp_path / "shared") as app:
+        fire(app, 1)
+        app.flush()
+        monkeypatch.setattr(Totals, "_refresh_index", refresh_and_fire)
+        app.flush()
+
+    assert increases(backend) == {6}
+
+
 def test_zero_stays_queued_during_an_outage(backend, sharing):
     with exporting(backend, CATALOG, **sharing) as app:
         backend.is_down = True
@@ -96,6 +134,28 @@ def test_zero_stays_queued_during_an_outage(backend, sharing):
         backend.is_down = False
 
     assert increases(backend) == {7}
+
+
+@posix_only
+@pytest.mark.parametrize("next_version", ["1", "2"], ids=["recycled", "release"])
+def test_next_worker_sends_the_zeros_that_an_outage_held_back(backend, tmp_path, next_version):
+    def worker(version):
+        resource = {"service.version": version}
+        options = {"multiprocess_dir": tmp_path / "shared", "resource_attributes": resource}
+        return exporting(backend, CATALOG, **options)
+
+    with worker("1") as first:
+        fire(first, 100)
+        first.flush()
+        backend.is_down = True
+        fire(first, 25, "bottom")
+        assert not first.bridge.shutdown(WAIT_TIMEOUT_S)
+    backend.is_down = False
+    for _ in range(2):
+        with worker(next_version) as later:
+            fire(later, 1, "bottom")
+
+    assert increases(backend) == {127}
 
 
 def test_series_that_returns_within_an_interval_gets_no_second_zero(backend):
