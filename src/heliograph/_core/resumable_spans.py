@@ -83,7 +83,7 @@ class _SpanVariables:
                 token.var.reset(token)
 
     def _copy_values(self, source: cv.Context) -> list[cv.Token[t.Any]]:
-        tokens = []
+        tokens: list[cv.Token[t.Any]] = []
         for variable in self._variables:
             with contextlib.suppress(LookupError):  # it has no value or default
                 tokens.append(variable.set(source.run(variable.get)))
@@ -136,7 +136,8 @@ def wrap_coroutine_wrapper(
             result = call(*args, **kwargs)
             if type(result) is not types.CoroutineType:  # a task must remain a task
                 return result
-            pending = _PendingCoroutine(result, stack.pop_all(), variables)
+            coroutine = t.cast("t.Any", result)
+            pending = _PendingCoroutine(coroutine, stack.pop_all(), variables)
             extended: t.Any = pending.run()
             extended.__name__ = result.__name__
             extended.__qualname__ = result.__qualname__
@@ -146,13 +147,15 @@ def wrap_coroutine_wrapper(
 
 
 def wrap_generator(
-    call: abc.Callable[..., t.Any],
+    call: abc.Callable[..., abc.Generator[t.Any, t.Any, t.Any]],
     open_span: abc.Callable[[], t.Any],
     select: abc.Callable[..., t.Any] = tuple,
 ) -> abc.Callable[..., t.Any]:
     """Wrap a generator function in a span that follows its steps."""
 
-    def run_generator(*args: t.Any, **kwargs: t.Any) -> t.Any:
+    def run_generator(
+        *args: t.Any, **kwargs: t.Any
+    ) -> abc.Generator[t.Any, t.Any, t.Any]:
         variables = _SpanVariables()
         try:
             with open_span():
@@ -166,7 +169,9 @@ def wrap_generator(
     return run_generator
 
 
-def _follow_steps(inner: t.Any, variables: _SpanVariables) -> t.Any:
+def _follow_steps(
+    inner: t.Any, variables: _SpanVariables
+) -> abc.Generator[t.Any, t.Any, t.Any]:
     """Delegate to a generator like `yield from`, and suspend between its steps."""
     advance = inner.send
     # Unlike a variable, the list hands a value over without keeping it alive.
@@ -197,7 +202,9 @@ def wrap_async_generator(
 ) -> abc.Callable[..., t.Any]:
     """Wrap an async generator function in a span that follows its steps."""
 
-    async def run_async_generator(*args: t.Any, **kwargs: t.Any) -> t.Any:
+    async def run_async_generator(
+        *args: t.Any, **kwargs: t.Any
+    ) -> abc.AsyncGenerator[t.Any, t.Any]:
         # Python has no `async yield from`, so forward each method by hand.
         variables = _SpanVariables()
         try:
