@@ -43,7 +43,7 @@ def served(page: str) -> int:
 def totals(receiver: ScriptedCollector, name: str) -> list[Any]:
     """Return the total of the order route's series in each export, oldest first."""
     return [
-        sum(getattr(point, "count", 0) or point.as_double for point in points)
+        sum(point.count if hasattr(point, "count") else point.as_double for point in points)
         for metric in receiver.accepted("metrics")
         if metric.name == name
         and (

@@ -11,7 +11,8 @@ from werkzeug.middleware.dispatcher import DispatcherMiddleware
 
 from heliograph import otel, web
 
-otel.configure("none", auto_instrument=True, service_name="shop")
+TOTALS = f"{os.environ['DATA_DIRECTORY']}-totals"
+otel.configure("none", auto_instrument=True, service_name="shop", multiprocess_dir=TOTALS)
 SETTINGS = {
     "/default": {},
     "/token": {"token": "correct+horse/battery=staple"},
