@@ -317,8 +317,9 @@ class Service:
     def _check_exports(self):
         """Compare what each consumer has counted since the last check with the unsent orders."""
         metrics = [metric for metric in self.collector.metrics if metric.name in self.recorded]
-        if len(metrics) == self.checked_exports:
-            return
+        points = [point for metric in metrics[self.checked_exports :] for point in metric.points]
+        if all(point.start == point.time for point in points):
+            return  # only zeros have arrived, so the orders are still unsent
         for metric in metrics[self.checked_exports :]:
             print(metric.name, metric.source.resource, metric.points)
             for point in metric.points:

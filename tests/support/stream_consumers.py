@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from itertools import groupby
+
 from heliograph.apps.collect import NumberPoint, decode
 from tests.support.scripted_collector import Response, ScriptedCollector
 
@@ -59,12 +61,12 @@ def count_events(metrics, name, consumer):
 def prometheus_increase(metrics, name):
     """Return `sum(increase(name[...]))` over all samples, without extrapolation.
 
-    A series' first sample is only a reference. Prometheus rejects a sample unless its millisecond
-    is later than that of the previous one, so this fails on such a sample.
+    A series' first sample is only a reference. Prometheus ignores a repeat of the latest sample.
+    It rejects any other whose millisecond isn't later, so this fails on such a sample.
     """
     total = 0
     for samples in _group_samples(metrics, name, "Prometheus"):
-        times, values = zip(*samples, strict=True)
+        times, values = zip(*(sample for sample, _ in groupby(samples)), strict=True)
         assert list(times) == sorted(set(times)), f"out of order: {name} {samples}"
         total += count_increase(values) - values[0]
     return total
