@@ -111,6 +111,12 @@ def metrics_of(request: Any) -> list[Any]:
     ]
 
 
+def is_first_zero(metric: Any) -> bool:
+    """Return whether a protobuf metric only has the zeros with which new totals start."""
+    points = getattr(metric, metric.WhichOneof("data")).data_points
+    return all(point.start_time_unix_nano == point.time_unix_nano for point in points)
+
+
 class ScriptedCollector:
     """Records export requests, and sends the enqueued responses. After those, it accepts all.
 

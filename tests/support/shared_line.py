@@ -18,6 +18,8 @@ from pymodbus.framer import FramerRTU
 
 READ_REGISTERS = 3
 WRITE_REGISTER = 6
+WRITE_REGISTERS = 16
+ILLEGAL_FUNCTION = 1
 PATH_UNAVAILABLE = 10
 TARGET_FAILED = 11
 EXCEPTION_FLAG = 0x80
@@ -116,12 +118,14 @@ class SharedLine:
     async def _serve_rtu(self, reader: asyncio.StreamReader, controller: int) -> None:
         while True:
             frame = await reader.readexactly(_REQUEST.size + _CRC_SIZE)
+            if frame[1] == WRITE_REGISTERS:  # a byte count and the values follow
+                frame += await reader.readexactly(1 + frame[_REQUEST.size])
             if response := await self._respond(frame[:-_CRC_SIZE]):
                 crc = FramerRTU.compute_CRC(response).to_bytes(_CRC_SIZE)
                 os.write(controller, self.stray_byte + response + crc + self.stray_byte)
 
     async def _respond(self, frame: bytes) -> bytes | None:
-        unit, function, address, number = _REQUEST.unpack(frame)
+        unit, function, address, number = _REQUEST.unpack_from(frame)
         is_ignored = (
             unit in self.dead
             or address in self.ignored_addresses
@@ -138,6 +142,8 @@ class SharedLine:
         if request.is_write:
             self.registers[unit, address] = number
             response = frame
+        elif function == WRITE_REGISTERS:
+            response = bytes([unit, function | EXCEPTION_FLAG, ILLEGAL_FUNCTION])
         else:
             values = [self.value(unit, address + offset) for offset in range(number)]
             response = struct.pack(f">BBB{number}H", unit, function, 2 * number, *values)

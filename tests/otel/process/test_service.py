@@ -22,7 +22,7 @@ from heliograph.metrics.shared.workers import Workers
 from heliograph.otel import Bridge, ConfigurationError, configure
 from heliograph.otel.process.worker_reports import WorkerUpkeep
 from tests.support.processes import fork_child, kill_child, wait_for_child
-from tests.support.scripted_collector import ScriptedCollector
+from tests.support.scripted_collector import ScriptedCollector, is_first_zero
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
@@ -57,7 +57,7 @@ def orders(receiver: ScriptedCollector) -> list[int]:
     return [
         point.as_int
         for metric in receiver.accepted("metrics")
-        if metric.name == "shop.orders"
+        if metric.name == "shop.orders" and not is_first_zero(metric)
         for point in metric.sum.data_points
     ]
 
