@@ -46,6 +46,11 @@ def test_symptom_has_its_own_hold_and_is_not_a_threshold(metric, alert, hold):
     assert [symptom.hold for symptom in spec.alerts] == [hold]
 
 
+@pytest.mark.parametrize(("window", "hold"), [("2m", "5m"), ("10m", "13m"), ("1h", "15m")])
+def test_latency_threshold_outlasts_its_window_up_to_a_limit(window, hold):
+    assert load_metric(HISTOGRAM, f"above: 1, quantile: 0.95, over: {window}").alert.hold == hold
+
+
 def test_threshold_of_a_last_value_accepts_a_window():
     assert load_metric(GAUGE, "above: 1, over: 2m").alert.over == "2m"
 
