@@ -229,7 +229,8 @@ class Service:
 
     def delete(self):
         """Delete the directory under the running workers, which notice it at their next export."""
-        if not self.workers:
+        # Workers without any series don't recreate a deleted directory.
+        if not (self.workers and (self.directory / "shared").exists()):
             return
         shutil.rmtree(self.directory / "shared")
         self.deleted = self.recorded["shop.orders"]
