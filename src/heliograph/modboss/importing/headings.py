@@ -183,7 +183,7 @@ def count_header_rows(row: list[str], next_row: list[str], overrides: Overrides 
 
 
 def missing_name_heading(rows: list[list[str]], overrides: Overrides) -> str | None:
-    """Return the heading of a text column, if a row only lacks a name column to be a header."""
+    """Return the heading of a text column that would complete a header row as its name column."""
     for row, next_row in pairwise(rows):
         if any(map(is_numeric, row)) or not any(map(is_numeric, next_row)):
             continue
