@@ -38,7 +38,7 @@ SERVERS = {
     "uvicorn": "uvicorn shop:asgi --port {port} --workers 3 --limit-max-requests 20",
     "uWSGI": (
         "uwsgi --http-socket 127.0.0.1:{port} --module shop:wsgi --master -p 3 --die-on-term"
-        " --max-requests 20"
+        " --py-call-uwsgi-fork-hooks --max-requests 20"
     ),
     "uWSGI, lazy": (
         "uwsgi --http-socket 127.0.0.1:{port} --module shop:wsgi --master -p 3 --die-on-term"

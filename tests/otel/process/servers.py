@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import os
-import sys
 from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
@@ -16,7 +15,6 @@ from tests.support.scripted_collector import ScriptedCollector
 
 REQUEST_COUNT = int(os.environ.get("HELIOGRAPH_REQUESTS", "8"))
 """How many requests each server gets. The manual reports a run with 1,000."""
-UWSGI_NEEDS_LAZY_APPS = sys.version_info >= (3, 13)
 
 _UVICORN = "uvicorn shop:asgi --port {port}"
 _GUNICORN = "gunicorn shop:wsgi -b 127.0.0.1:{port} -w 2 -c python:gunicorn_config"
@@ -56,7 +54,7 @@ SERVERS = {
         "gunicorn shop:asgi -b 127.0.0.1:{port} -w 2 -k uvicorn.workers.UvicornWorker",
         asgi_workers=2,
     ),
-    "uWSGI": Server(f"{_UWSGI} --lazy-apps" if UWSGI_NEEDS_LAZY_APPS else _UWSGI),
+    "uWSGI": Server(f"{_UWSGI} --py-call-uwsgi-fork-hooks"),
 }
 
 

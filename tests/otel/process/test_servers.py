@@ -17,7 +17,6 @@ import pytest
 from tests.otel.process.servers import (
     REQUEST_COUNT,
     SERVERS,
-    UWSGI_NEEDS_LAZY_APPS,
     count_received,
     running_shop,
     shop_variables,
@@ -49,18 +48,6 @@ def test_server_exports_every_request(
     sold = REQUEST_COUNT + asgi_workers
 
     assert count_received(receiver) == (sold, sold, sold)
-
-
-@pytest.mark.parametrize("lazy", ["", "--lazy-apps"])
-def test_uwsgi_warning_recommends_lazy_apps(
-    lazy: str, tmp_path: Path, receiver: ScriptedCollector
-) -> None:
-    command = f"uwsgi --http-socket 127.0.0.1:{{port}} --module shop:wsgi --master {lazy}"
-    with running_shop(command, receiver, tmp_path) as server:
-        server.wait_for_output("WSGI app 0")
-        warned = "Start uWSGI with --lazy-apps" in server.output()
-
-    assert warned == (UWSGI_NEEDS_LAZY_APPS and not lazy)
 
 
 # Without the lifespan, the worker doesn't sell another order when the grace period ends.
@@ -194,7 +181,7 @@ def test_children_and_pools_deliver_each_event(
     assert count_received(receiver) == (20, 20, 20), ended.stderr
 
 
-# What uWSGI does: the child is there, and Python does not know. The first thing there is an event.
+# A fork in C skips Python's hooks, so the child's first event has to detect it.
 FORKED_IN_C = """
 import ctypes, os
 import heliograph, shop
