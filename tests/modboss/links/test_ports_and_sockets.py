@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Opening connections: link-local addresses, and certificates that newer Python versions reject."""
+"""Opening connections: link-local addresses, legacy certificates, and many open files."""
 
 from __future__ import annotations
 
 import asyncio
+import os
 import ssl
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -17,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
 from heliograph.modboss import Link, Tcp, Tls, UnreachableError
+from tests.support.modbus import scripted_server
 from tests.support.virtual_time import real_time
 
 
@@ -88,3 +92,32 @@ async def test_link_local_address_keeps_its_zone(monkeypatch: pytest.MonkeyPatch
         await Link(Tcp("fe80::1%1")).connect()
 
     assert connect.call_args.args[1:] == ("fe80::1%1", 502)
+
+
+@contextmanager
+def descriptors_in_use(*, below: int) -> Iterator[None]:
+    resource = pytest.importorskip("resource")
+    limits = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with ExitStack() as stack:
+        try:
+            resource.setrlimit(resource.RLIMIT_NOFILE, (2 * below, limits[1]))
+        except ValueError:
+            pytest.skip("the hard limit on open files is too low")
+        stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, limits)
+        while stack.enter_context(Path(os.devnull).open("rb")).fileno() < below - 1:
+            pass
+        yield
+
+
+# At 1,023, the port itself is within the range of `select`, but pyserial's pipe is not.
+@pytest.mark.parametrize("first_free", [1023, 1100])
+@real_time
+async def test_serial_port_beyond_the_range_of_select_is_rejected(first_free: int) -> None:
+    async with scripted_server([42], over="rtu") as server, Link(server.transport) as link:
+        with (
+            descriptors_in_use(below=first_free),
+            pytest.raises(UnreachableError, match="open files"),
+        ):
+            await link.unit(1).read("holding_register", 0, 1)
+
+        assert not server.device.requests

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import select
 import socket
 import ssl
 import sys
@@ -51,11 +52,25 @@ async def open_serial(
         # pymodbus sets the transport up in two consecutive callbacks, which fail if it is closed.
         for _ in range(2):
             await asyncio.sleep(0)
-    except asyncio.CancelledError:
+        _check_descriptors(transport.sync_serial)
+    except (asyncio.CancelledError, OSError):
         transport.close()
         raise
     opened: asyncio.BaseTransport = transport
     return opened
+
+
+def _check_descriptors(port: Any) -> None:
+    """Reject a port that pyserial's `select` can't watch, because pymodbus would retry forever."""
+    if port is None or sys.platform == "win32":  # already closed again, or polled
+        return
+    try:
+        select.select([port, getattr(port, "pipe_abort_read_r", port)], [], [], 0)
+    except ValueError:
+        raise OSError(
+            "pyserial can't read a port in a process with more than about 1,020 open files; "
+            "use a separate process or gateway for the serial line"
+        ) from None
 
 
 def release_without_loop(transport: Any, where: Transport) -> None:
