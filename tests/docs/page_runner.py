@@ -23,8 +23,6 @@ CODE_BLOCK = re.compile(r"(?ms)^```(\w+)\n(.*?)^```$")
 """Matches a fenced block. The groups are its language and its contents."""
 FILE_NAME_COMMENT = re.compile(r"# ([\w/.-]+\.(?:csv|py|toml|yaml))")
 """Matches the first line of a block that shows a file."""
-UNREACHABLE_ENDPOINT = f"http://127.0.0.1:{free_port()}"
-"""Keeps a page that exports from reaching a collector that happens to run on this machine."""
 
 # These commands install what the test environment already has, or have dedicated tests.
 _SKIPPED_COMMANDS = (
@@ -78,7 +76,8 @@ class PageRunner:
         self.simulator: subprocess.Popen[str] | None = None
         self.addresses: dict[str, str] = {}
         self.environment = clean_environment(
-            OTEL_EXPORTER_OTLP_ENDPOINT=UNREACHABLE_ENDPOINT,
+            # A page that exports must not reach a collector that happens to run on this machine.
+            OTEL_EXPORTER_OTLP_ENDPOINT=f"http://127.0.0.1:{free_port()}",
             PATH=f"{BIN}{os.pathsep}{os.environ['PATH']}",
             PYTHONUNBUFFERED="1",  # keeps stdout and stderr in the order of writing
         )

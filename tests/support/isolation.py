@@ -109,7 +109,7 @@ def shorten_temporary_paths() -> None:
 
 
 def raise_open_file_limit() -> None:
-    """Allow for reserved ports, claimed identities and lock files, which stay open until exit."""
+    """Allow for claimed identities and lock files, which stay open until exit."""
     import resource
 
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)

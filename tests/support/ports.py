@@ -14,9 +14,14 @@ _RESERVATIONS = ExitStack()
 def free_port() -> int:
     """Return a port that refuses connections until the test listens on it.
 
-    It stays reserved until the test process exits.
+    It stays reserved until the last test of the current module has finished.
     """
     return _RESERVATIONS.enter_context(reserve_ports(1))[0]
+
+
+def release_ports() -> None:
+    """End the reservations of `free_port`, each of which holds a file descriptor."""
+    _RESERVATIONS.close()
 
 
 def is_listening(port: int) -> bool:
