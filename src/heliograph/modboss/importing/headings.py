@@ -183,7 +183,7 @@ def count_header_rows(row: list[str], next_row: list[str], overrides: Overrides 
 
 
 def missing_name_heading(rows: list[list[str]], overrides: Overrides) -> str | None:
-    """Return the heading of a text column that would complete a header row as its name column."""
+    """Return the heading of a non-numeric column that could be the missing name column."""
     for row, next_row in pairwise(rows):
         if any(map(is_numeric, row)) or not any(map(is_numeric, next_row)):
             continue
