@@ -134,3 +134,22 @@ def test_respawned_workers_serve_while_the_master_is_exporting(serve) -> None:
             server.wait_for_output("Respawned", len(workers))
 
     assert len(workers) == 5
+
+
+def test_worker_survives_configure_after_forking_with_an_application_thread(serve) -> None:
+    setup = """
+    import uwsgi
+
+    threading.Thread(target=threading.Event().wait, daemon=True).start()
+
+    def configure_and_scrape():
+        otel.configure("none")
+        print(web.scrape(), "scraped.", flush=True)
+
+    uwsgi.post_fork_hook = configure_and_scrape
+    """.strip()
+    with serve(f"{UWSGI} --master", setup) as server:
+        server.wait_for_output("scraped.")
+
+        assert server.request("/").isdigit()
+        assert "Respawned" not in server.output()
