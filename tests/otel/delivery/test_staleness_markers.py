@@ -8,12 +8,17 @@ import time
 import urllib.parse
 
 import pytest
+from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
+from opentelemetry.sdk.resources import Resource
 
 from benchmarks.gateway.database import Database
 from heliograph import metrics, otel
 from heliograph.apps.buffer_export import rows
 from heliograph.apps.collect import decode
 from heliograph.apps.page import panel_data
+from heliograph.otel.delivery.export_queues import MetricBatch
+from heliograph.otel.delivery.metric_requests import encode_metrics
+from heliograph.otel.delivery.staleness_markers import mark_ended
 from heliograph.store import DiskBuffer
 from tests.support.fake_backends import FakePrometheus
 from tests.support.http_client import http_get
@@ -195,3 +200,19 @@ def test_query_in_victoriametrics_omits_a_marked_series(
 
         ended_s = time.time() + 0.01
         wait_until(lambda: query(ended_s) == expected(*tanks), describe=lambda: query(ended_s))
+
+
+def test_each_aggregated_marker_is_encoded_as_a_separate_metric(telemetry):
+    """The Collector's `prometheus` exporter would otherwise end only the first series."""
+    level = metrics.last_value("plant.level", event="plant.read", measurement="mm", tags=["tank"])
+    aggregate = metrics.Aggregate([level], telemetry=telemetry)
+    with aggregate:
+        for tank in ("north", "south", "west"):
+            telemetry.execute("plant.read", {"mm": 10}, {"tank": tank})
+        markers = [mark_ended(metric) for metric in aggregate.collect()]
+
+    encoded = encode_metrics(MetricBatch(markers, Resource({})))
+
+    request = ExportMetricsServiceRequest.FromString(encoded)
+    entries = request.resource_metrics[0].scope_metrics[0].metrics
+    assert [[point.flags for point in entry.gauge.data_points] for entry in entries] == [[1]] * 3
