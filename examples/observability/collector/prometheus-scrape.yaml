@@ -1,4 +1,7 @@
 # Start Prometheus with --enable-feature=native-histograms.
+storage:
+  tsdb:
+    out_of_order_time_window: 1h  # so that a release's last totals are accepted after an outage
 scrape_configs:
   - job_name: collector
     honor_labels: true  # keeps each service's job and instance
