@@ -12,7 +12,7 @@ import logging
 import os
 from typing import TYPE_CHECKING, Any, Final
 
-from opentelemetry.instrumentation.distro import BaseDistro  # type: ignore[attr-defined] # untyped
+from opentelemetry.instrumentation.distro import BaseDistro
 
 from heliograph.otel.lifecycle import start_pipeline
 from heliograph.otel.process.bridge_registry import registry
@@ -25,7 +25,7 @@ _CONFIGURATOR_ENV_VAR: Final = "OTEL_PYTHON_CONFIGURATOR"
 _LAUNCHER_LOGGER: Final = "opentelemetry.instrumentation.auto_instrumentation._load"
 
 
-class HeliographDistribution(BaseDistro):  # type: ignore[misc] # its module has no types
+class HeliographDistribution(BaseDistro):
     """Calls `configure(auto_instrument=True)`, which reads its settings from the environment."""
 
     def _configure(self, **_: Any) -> None:

@@ -10,15 +10,13 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from opentelemetry.instrumentation.instrumentor import (  # type: ignore[attr-defined] # untyped
-    BaseInstrumentor,
-)
+from opentelemetry.instrumentation.instrumentor import BaseInstrumentor
 
 from heliograph.otel.bridge import Bridge
 from heliograph.otel.setup import instrument
 
 
-class HeliographInstrumentor(BaseInstrumentor):  # type: ignore[misc] # its module has no types
+class HeliographInstrumentor(BaseInstrumentor):
     """Starts and stops the bridge. It takes the keyword arguments of `otel.instrument`."""
 
     _bridge: Bridge | None = None

@@ -48,7 +48,7 @@ class RegisterFields:
 
     # Numbers that are combined with other values, and are None if one of those is missing.
 
-    @overload
+    @overload  # type: ignore[performance-limit] # mypy only compares some of the overloads
     def __call__(
         self,
         address: Address,
