@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 #
-# `make help` lists the targets. They need only Python 3.11 or newer; everything else is installed
+# `make help` lists the targets. They need only Python 3.15 or newer; everything else is installed
 # into .venv, at the versions in constraints.txt.
 
 .DEFAULT_GOAL := help
@@ -8,8 +8,8 @@
 MAKEFLAGS += --no-builtin-rules
 
 # The first interpreter that is new enough and can create a virtual environment.
-PYTHON ?= $(shell for python in python3.11 python3 python3.12 python3.13 python3.14 python3.15; do \
-    "$$python" -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null \
+PYTHON ?= $(shell for python in python3.15 python3; do \
+    "$$python" -c 'import sys, ensurepip, venv; sys.exit(sys.version_info < (3, 15))' 2>/dev/null \
     && { echo "$$python"; break; }; done)
 
 # Extra arguments for one target: make unit ARGS="tests/core -k span"
@@ -171,7 +171,7 @@ clean: ## remove the environments, caches and build outputs
 
 $(BASE): pyproject.toml constraints.txt
 	@test -n "$(PYTHON)" || { \
-	    echo "heliograph needs Python 3.11 or newer with its venv module, as python3.11 or python3 on PATH." >&2; \
+	    echo "heliograph needs Python 3.15 or newer with its venv module, as python3.15 or python3 on PATH." >&2; \
 	    echo "To use another interpreter, run: make PYTHON=/path/to/python" >&2; exit 1; }
 	@echo "Preparing $(VENV) with $(PYTHON)"
 	@$(BIN)/python -m pip --version >/dev/null 2>&1 || $(PYTHON) -m venv --clear $(VENV)

@@ -16,9 +16,9 @@ from tests.support.cli import run_cli, run_cli_json, workdir
 __all__ = ["run_cli", "run_cli_json", "workdir"]
 
 NODE_PACKAGES = (
-    "@opentelemetry/api@1.9.1",
-    "@opentelemetry/api-logs@0.223.2",
-    "@opentelemetry/sdk-node@0.223.2",
+    "@opentelemetry/api@1.10.0",
+    "@opentelemetry/api-logs@0.223.3",
+    "@opentelemetry/sdk-node@0.303.0",
 )
 NPM_INSTALL_TIMEOUT_S = 280
 """This is just below the timeout of a test."""

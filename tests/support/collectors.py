@@ -7,8 +7,8 @@ For error responses and raw requests, see `scripted_collector`.
 from __future__ import annotations
 
 import functools
+import os
 import subprocess
-import sysconfig
 import threading
 from collections.abc import Callable, Mapping
 from importlib.resources import files
@@ -26,9 +26,6 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
 T = TypeVar("T")
-
-# rotel links against libpython, which the loader only finds by default for the system's Python.
-_PYTHON_LIBRARY_DIRECTORY = sysconfig.get_config_var("LIBDIR")
 
 
 class FakeCollector:
@@ -126,11 +123,9 @@ class FakeCollector:
 def require_rotel() -> str:
     """Return the help of `rotel start`, or skip the test if rotel can't run here."""
     require_module("rotel")
-    completed = run_process(
-        RotelProcess.BINARY, "start", "--help", LD_LIBRARY_PATH=_PYTHON_LIBRARY_DIRECTORY
-    )
+    completed = run_process(RotelProcess.BINARY, "start", "--help")
     if "GLIBC_" in completed.stderr:
-        pytest.skip("the rotel wheel for this Python version needs a newer glibc")
+        pytest.skip("this rotel needs glibc 2.38; set HELIOGRAPH_ROTEL to another build")
     assert completed.returncode == 0, completed.stderr
     return completed.stdout
 
@@ -143,7 +138,7 @@ class RotelProcess:
     """
 
     if find_spec("rotel"):  # it isn't built for Windows or for free-threaded Python
-        BINARY = Path(str(files("rotel")), "rotel-agent")
+        BINARY = Path(os.environ.get("HELIOGRAPH_ROTEL") or str(files("rotel") / "rotel-agent"))
 
     def __init__(self, directory: Path, variables: Mapping[str, str]) -> None:
         """Start the collector, with its log and its PID file in `directory`."""
@@ -152,7 +147,6 @@ class RotelProcess:
         self._ports = {"http/protobuf": free_port(), "grpc": free_port()}
         self._environment = clean_environment(
             **variables,
-            LD_LIBRARY_PATH=_PYTHON_LIBRARY_DIRECTORY,
             ROTEL_OTLP_HTTP_ENDPOINT=f"127.0.0.1:{self._ports['http/protobuf']}",
             ROTEL_OTLP_GRPC_ENDPOINT=f"127.0.0.1:{self._ports['grpc']}",
             ROTEL_PID_FILE=str(directory / "rotel.pid"),
