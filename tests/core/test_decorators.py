@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 import functools
 import inspect
-import sys
 import weakref
 from collections.abc import AsyncGenerator, Callable, Generator
 from contextvars import Context, ContextVar, copy_context
@@ -475,21 +474,13 @@ class TestBadInput:
             telemetry.traced("A.b")
 
 
-def mark_as_coroutine_function(function):
-    """Mark a function in the way that Django marks its asynchronous class-based views."""
-    if sys.version_info >= (3, 12):
-        return inspect.markcoroutinefunction(function)
-    function._is_coroutine = asyncio.coroutines._is_coroutine
-    return function
-
-
 def test_span_of_a_marked_coroutine_function_covers_the_coroutine(
     telemetry: Telemetry, seen: Seen
 ) -> None:
     async def fail() -> None:
         raise ValueError
 
-    view = telemetry.traced("a.b")(mark_as_coroutine_function(lambda: fail()))  # noqa: PLW0108
+    view = telemetry.traced("a.b")(inspect.markcoroutinefunction(lambda: fail()))  # noqa: PLW0108
 
     with pytest.raises(ValueError):  # noqa: PT011 - raised by the test itself
         asyncio.run(view())

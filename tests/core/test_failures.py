@@ -7,7 +7,6 @@ import asyncio
 import contextlib
 import gc
 import logging
-import sys
 import traceback
 from collections.abc import Callable, Iterator
 from itertools import count
@@ -318,11 +317,6 @@ class TestCancellation:
         assert len(telemetry.list_handlers("a.b")) == 1
 
 
-# CPython 3.13.0 to 3.13.7 don't enforce the recursion limit for functions with *args
-# (python/cpython#132744), so the test has to stop the recursion before it exhausts memory.
-RECURSION_IS_UNLIMITED = (3, 13, 0) <= sys.version_info < (3, 13, 8)
-
-
 class TestStackOverflow:
     """A handler that emits its own event recurses until it reaches the recursion limit."""
 
@@ -339,11 +333,8 @@ class TestStackOverflow:
         self, telemetry: Telemetry, failures: list[Any], depth: int
     ) -> None:
         # Each starting depth makes the stack overflow at a different point in the dispatcher.
-        calls = count()
 
         def loop(event: str, *_: object) -> None:
-            if RECURSION_IS_UNLIMITED and next(calls) > 200:
-                raise RecursionError
             telemetry.execute(event, {})
 
         def descend(more: int) -> None:
@@ -401,8 +392,6 @@ class TestStackOverflow:
                 raise Broken  # its log message must not suppress the next one
             if number > 5_000:
                 pytest.fail("the handler wasn't stopped")
-            if RECURSION_IS_UNLIMITED and number > 200:
-                raise RecursionError
             descend(frames_per_call)
             descend(frames_per_call)
 

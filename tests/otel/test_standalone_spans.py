@@ -367,10 +367,7 @@ def test_decorator_awaits_async_callables_and_marked_functions(backend: Backend)
     def marked() -> Any:
         return Courier()()
 
-    if sys.version_info >= (3, 12):
-        inspect.markcoroutinefunction(marked)
-    else:  # as asgiref does
-        vars(marked)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]
+    inspect.markcoroutinefunction(marked)
 
     for function in Courier(), partial(Courier()), marked:
         with pytest.raises(OSError, match="closed"):

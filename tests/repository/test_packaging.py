@@ -12,12 +12,10 @@ import sys
 import tarfile
 import tomllib
 import zipfile
-from importlib.metadata import distributions
 from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
-from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 
 pytestmark = pytest.mark.thorough
@@ -289,22 +287,7 @@ def pins() -> list[str]:
 
 
 def test_pins_contain_only_a_name_and_a_version() -> None:
-    # A marker may follow: not every version of a package runs on every Python.
-    plain = [re.sub(r' ; python_version (<|>=) "3\.\d+"$', "", pin) for pin in pins()]
-    assert [pin for pin in plain if pin.count("==") != 1 or set(pin) & set(" @;:/")] == []
-
-
-def test_pins_support_the_oldest_python() -> None:
-    """`make test` works with Debian 12's Python 3.11.2, and not only with later ones."""
-    unconditional = {package.name for pin in pins() if (package := Requirement(pin)).marker is None}
-    python_requirements = {
-        package.name: package.metadata["Requires-Python"] or "" for package in distributions()
-    }
-    assert [
-        name
-        for name in unconditional
-        if "3.11.0" not in SpecifierSet(python_requirements.get(name, ""))
-    ] == []
+    assert [pin for pin in pins() if pin.count("==") != 1 or set(pin) & set(" @;:/")] == []
 
 
 def test_dependencies_are_pinned_exactly_once() -> None:

@@ -86,21 +86,12 @@ def test_promptly_delivered_data_never_reaches_the_disk(
     assert list(directory.iterdir()) == list(memory.iterdir()) == []
 
 
-def test_staged_files_reuse_their_names_and_keep_their_order(
-    open_store: Open, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(locations, "_STAGED_NAME_PERIOD", 6)
+def test_staged_files_keep_their_order(open_store: Open, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(locations, "_MAX_STAGED_SEGMENT_BYTES", 1)
     monkeypatch.setattr(StoreLocations, "uses_page_cache", lambda _: False)
     store = open_store(sync=3600)
     staging = store.places.memory
     assert staging is not None
-    paths: set[Path] = set()
-    for number in range(9):
-        put_requests(store, number)
-        paths.update(staging.glob("*.otlp"))
-        assert drain(store, live=True) == [number]
-    assert len(paths) == 2
 
     store.places.retry_at = math.inf  # as with a failing disk, so that the requests stay staged
     put_requests(store, 1, 2, 3)

@@ -28,15 +28,15 @@ def verification_error(code: int) -> ssl.SSLCertVerificationError:
     ],
     ids=["not critical", "expired", "no certificate", "nothing"],
 )
-def test_only_strict_verification_errors_mention_the_python_version(
+def test_only_strict_verification_errors_mention_the_strict_checks(
     error: BaseException | None, strict: bool
 ) -> None:
-    assert ("Python 3.13" in explain_strict_verification(error)) == strict
+    assert ("strict" in explain_strict_verification(error)) == strict
 
 
 @pytest.mark.parametrize(
     ("code", "reason"),
-    [(10, "has expired, or its CA"), (20, "unknown CA"), (64, "another host"), (89, "Python 3.13")],
+    [(10, "has expired, or its CA"), (20, "unknown CA"), (64, "another host"), (89, "strict")],
 )
 def test_rejection_of_the_peer_certificate_is_explained(code: int, reason: str) -> None:
     assert reason in explain_tls_error(verification_error(code))
@@ -54,7 +54,7 @@ def test_failed_export_explains_strict_verification() -> None:
     result = _classify_exception(SSLError(verification_error(89)))
 
     assert "certificate verify failed" in result.text
-    assert "Python 3.13 and later reject this certificate" in result.text
+    assert "VERIFY_X509_STRICT" in result.text
 
 
 @pytest.mark.parametrize(

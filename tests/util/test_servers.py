@@ -3,13 +3,9 @@
 
 from __future__ import annotations
 
-import gc
 import subprocess
 import sys
 
-import pytest
-
-from heliograph._util.servers import count_server_workers
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 COUNT_WHILE_THREADS_EXIT = """
@@ -53,15 +49,3 @@ def test_count_survives_thread_switches_during_garbage_collection():
     output = subprocess.check_output(command, text=True, timeout=WAIT_TIMEOUT_S)
 
     assert output.strip() == "0"
-
-
-@pytest.mark.parametrize("is_enabled", [True, False])
-def test_count_restores_the_state_of_the_garbage_collector(is_enabled):
-    if not is_enabled:
-        gc.disable()
-    try:
-        count_server_workers()
-
-        assert gc.isenabled() == is_enabled
-    finally:
-        gc.enable()

@@ -2,7 +2,7 @@
 """Read the metadata of installed distributions, skipping those that have none.
 
 An interrupted installation or removal can leave a `.dist-info` directory without its `METADATA`.
-Reading a field of it returns None or, since Python 3.15, raises a `FileNotFoundError`.
+Reading a field of it raises a `FileNotFoundError`.
 """
 
 from __future__ import annotations

@@ -16,6 +16,7 @@ import os
 from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, Final
 
 from heliograph._core.policy import Policy
@@ -34,7 +35,6 @@ from heliograph._redaction.values import (
 )
 from heliograph._util.files.problems import shorten, single_line
 from heliograph._util.flags import parse_flag
-from heliograph._util.forks.properties import cached_property
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog.exported import EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE, TRUNCATED
 from heliograph.catalog.secret_routes import SecretRoutes

@@ -30,8 +30,6 @@ MAX_IN_MEMORY_BYTES: Final = 16 * 1024 * 1024
 """Maximum size of the data that is held in memory while the disk is failing."""
 FIRST_SEGMENT_NUMBER: Final = 10**9
 """A process numbers its own segments upward from here, and inherited segments downward."""
-# The numbers in the names of staged files repeat with this period.
-_STAGED_NAME_PERIOD: Final = 300
 # Eviction removes whole segments, so a segment holds only a small share of the buffer.
 _MIN_SEGMENTS_PER_BUFFER: Final = 16
 _MIN_SEGMENT_BYTES: Final = 64 * 1024
@@ -184,8 +182,7 @@ class StoreLocations:
         self, directory: Path, signal: Signal, number: int, max_size: int = MAX_SEGMENT_BYTES
     ) -> Segment:
         max_size = min(self._segment_size, max_size)
-        choose_path = _segment_path if directory == self.disk else _staged_path
-        path = choose_path(directory, signal, number)
+        path = _segment_path(directory, signal, number)
         storage = DiskFile(path, new=True, max_size=max_size if directory == self.disk else 0)
         try:
             return Segment(storage, number, max_size)
@@ -293,17 +290,6 @@ class StoreLocations:
 
 def _segment_path(directory: Path, signal: Signal, number: int) -> Path:
     return directory / f"{signal}-{number:012}{SUFFIX}"
-
-
-def _staged_path(directory: Path, signal: Signal, number: int) -> Path:
-    """Return a path for a staged segment, reusing an earlier name if that is available.
-
-    A segment is staged every few seconds. `pathlib` interns each name, and Python 3.12 never frees
-    interned strings. The order of the segments is in their headers.
-    """
-    offset = (number - FIRST_SEGMENT_NUMBER) % _STAGED_NAME_PERIOD
-    path = _segment_path(directory, signal, FIRST_SEGMENT_NUMBER + offset)
-    return path if is_gone(path) else _segment_path(directory, signal, number)
 
 
 def check_free_space(directory: Path) -> None:

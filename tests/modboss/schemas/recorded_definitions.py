@@ -103,10 +103,7 @@ SCHEMA_BUILDERS: Final[list[Callable[[dict[str, Any]], type[Schema]]]] = [
 
 def _build_without_base_class(_definition: dict[str, Any]) -> type[Schema]:
     """Declare a field in a class that isn't a schema."""
-    try:
-        return type("Plain", (), {"a": heliograph.modboss.holding_register(1)})
-    except RuntimeError as wrapped:  # Python 3.11 wraps what comes from __set_name__
-        raise (wrapped.__cause__ or wrapped) from None
+    return type("Plain", (), {"a": heliograph.modboss.holding_register(1)})
 
 
 def _all_mappings(definition: dict[str, Any]) -> list[dict[str, Any]]:

@@ -9,7 +9,6 @@ from __future__ import annotations
 import os
 import signal
 import socket
-import sys
 from pathlib import Path
 
 import pytest
@@ -201,7 +200,6 @@ assert os.waitpid(child, 0)[1] == 0
 
 
 @pytest.mark.flaky(
-    condition=sys.version_info >= (3, 13),
     reason="CPython can crash in a child that inherits waiting threads without running its fork "
     "hooks; seen in 1 of 120 runs on Python 3.14",
 )

@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-import builtins
-
 import pytest
 
 from heliograph import Telemetry
@@ -123,6 +121,4 @@ def test_merged_marker_only_lists_the_values_that_remain():
 
 
 def test_frozen_dictionary_becomes_json_in_a_metric():
-    frozen = getattr(builtins, "frozendict", dict)  # new in Python 3.15
-
-    assert scalars({"model": frozen(size=7)}) == {"model": '{"size": 7}'}
+    assert scalars({"model": frozendict(size=7)}) == {"model": '{"size": 7}'}

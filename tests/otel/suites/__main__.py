@@ -70,8 +70,6 @@ def download_suites(names: list[str]) -> dict[str, Path]:
         subprocess.run(command, check=True)
     for name in missing:
         with tarfile.open(f"{directories[name]}.tar.gz") as package:
-            # Python has the filter from 3.11.4 on, and Debian 12 has 3.11.2.
-            package.extraction_filter = getattr(tarfile, "data_filter", None)
             package.extractall(BUILD_DIRECTORY)
     return directories
 

@@ -18,7 +18,6 @@ from heliograph._util.import_errors import install_hint
 from heliograph.apps.doctor.findings import Finding
 
 _DISTRIBUTION: Final = "heliograph"
-_MIN_PYTHON: Final = (3, 11)
 # Parses wheel metadata such as `opentelemetry-sdk<2,>=1.45; extra == 'otel'`.
 _REQUIREMENT: Final = re.compile(
     r"(?P<name>[A-Za-z0-9._-]+)\s*(?:\[(?P<extras>[^\]]*)\])?\s*(?P<bounds>[^;]*)"
@@ -32,11 +31,7 @@ def versions() -> Iterator[Finding]:
     """Report the versions of Python, heliograph and its installed dependencies."""
     interpreter = f"{platform.python_implementation()} {platform.python_version()}"
     text = f"{interpreter} on {platform.system()} {platform.machine()}"
-    if sys.version_info[:2] >= _MIN_PYTHON:
-        yield Finding("python", sys.executable, "ok", text)
-    else:  # pragma: no cover - an older Python could not import this package
-        oldest = ".".join(map(str, _MIN_PYTHON))
-        yield Finding("python", sys.executable, "failed", text, f"use Python {oldest} or newer")
+    yield Finding("python", sys.executable, "ok", text)
     yield Finding("package", _DISTRIBUTION, "ok", version(_DISTRIBUTION))
 
     by_extra = _read_requirements()

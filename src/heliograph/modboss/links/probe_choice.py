@@ -13,9 +13,9 @@ A read *makes progress* if its response would leave fewer responses outstanding.
 
 from __future__ import annotations
 
+from functools import cached_property
 from typing import Final
 
-from heliograph._util.forks.properties import cached_property
 from heliograph.modboss.links import function_codes as fc
 from heliograph.modboss.links.echo_filter import reveals_echo
 from heliograph.modboss.links.late_responses import LateResponses, RequestFields

@@ -17,6 +17,7 @@ import logging
 import re
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from functools import cached_property
 from typing import Any, Final
 from urllib.parse import quote, unquote
 
@@ -34,7 +35,6 @@ from opentelemetry.propagators.textmap import (
 
 from heliograph import EMPTY
 from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bound
-from heliograph._util.forks.properties import cached_property
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog import Catalog
 from heliograph.catalog.bound_redaction import BoundRedactor, shared_redactor

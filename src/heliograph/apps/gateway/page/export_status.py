@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Iterator, Mapping
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
-from heliograph._util.forks.properties import cached_property
 from heliograph.apps.gateway.export_settings import settings
 
 if TYPE_CHECKING:

@@ -8,12 +8,11 @@ import logging
 import os
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from functools import partial
+from functools import cached_property, partial
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph._util.forks.properties import cached_property
 from heliograph.apps.gateway.config.gateway_config import GatewayConfig
 from heliograph.apps.gateway.config.written_values import format_value
 from heliograph.apps.gateway.page.device_reports import (
