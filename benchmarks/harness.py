@@ -242,7 +242,7 @@ def _commit() -> str:
     git = ["git", "describe", "--always", "--dirty"]
     try:
         done = subprocess.run(git, cwd=REPOSITORY, capture_output=True, text=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return "unknown"
     return done.stdout.strip()
 

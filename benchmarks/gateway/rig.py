@@ -173,7 +173,7 @@ class Rig:
             with urllib.request.urlopen(url, timeout=5) as response:
                 found: dict[str, Any] = json.load(response)
                 return found
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
 
     def reported(self) -> int:

@@ -59,7 +59,7 @@ class Device:
                 await asyncio.sleep(DEVICE_LATENCY_S)
                 head = struct.pack(">HHHBBB", number, 0, 3 + 2 * size, unit, function, 2 * size)
                 writer.write(head + bytes(2 * size))
-        except (OSError, EOFError):
+        except OSError, EOFError:
             pass
         finally:
             self._connected = False
@@ -84,7 +84,7 @@ async def run_client(port: int, until: float, delay: float) -> tuple[list[float]
                     found.append(1000 * (perf_counter() - began))
                 else:
                     failed += 1
-        except (OSError, EOFError):
+        except OSError, EOFError:
             failed += 1
             break
         await asyncio.sleep(CLIENT_DELAY_S)

@@ -63,7 +63,7 @@ def generator(a: int) -> Generator[int, str, str]:
     return sent
 
 
-async def async_generator(a: int) -> AsyncGenerator[int, None]:
+async def async_generator(a: int) -> AsyncGenerator[int]:
     """Yield twice."""
     yield a
     yield a + 1

@@ -88,7 +88,7 @@ class Pipeline:
     def _is_prometheus_ready(self):
         try:
             return self.query("vector(1)")
-        except (OSError, AssertionError):  # it responds with 503 while it starts
+        except OSError, AssertionError:  # it responds with 503 while it starts
             return False
 
     def get(self, path, **parameters):

@@ -10,9 +10,7 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 Violations = dict[str, str]
 """The result of a run: an example for each invariant that was violated."""
@@ -55,7 +53,7 @@ def draw_options(
     }
 
 
-def draw_subset(rng: random.Random, features: Sequence[T]) -> list[T]:
+def draw_subset[T](rng: random.Random, features: Sequence[T]) -> list[T]:
     """Select about half of the features, so that disruptive ones don't always mask the others."""
     return [feature for feature in features if rng.random() < 0.5] or [rng.choice(features)]
 

@@ -7,20 +7,18 @@ import inspect
 import subprocess
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import anyio
 
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import is_virtual
 
-T = TypeVar("T")
-
 VIRTUAL_WAIT_TIMEOUT_S = 300.0
 """The default timeout on virtual time, where the machine's speed doesn't matter."""
 
 
-def wait_until(
+def wait_until[T](
     condition: Callable[[], T],
     *,
     timeout: float = WAIT_TIMEOUT_S,
@@ -50,7 +48,7 @@ def wait_until(
         time.sleep(interval)
 
 
-async def async_wait_until(
+async def async_wait_until[T](
     condition: Callable[[], T | Awaitable[T]],
     *,
     timeout: float | None = None,  # noqa: ASYNC109 - it fails the test with a description

@@ -17,7 +17,7 @@ def read_field(distribution: Distribution | None, field: str) -> list[str]:
         return []
     try:
         return distribution.metadata.get_all(field) or []
-    except (OSError, ValueError):  # the latter if the file isn't UTF-8
+    except OSError, ValueError:  # the latter if the file isn't UTF-8
         return []
 
 

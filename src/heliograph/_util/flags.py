@@ -3,9 +3,7 @@
 
 from __future__ import annotations
 
-from typing import Final, TypeVar
-
-_Value = TypeVar("_Value")
+from typing import Final
 
 SPELLINGS: Final = "true or false, 1 or 0, yes or no, or on or off"
 _TRUE: Final = frozenset({"true", "1", "yes", "on"})
@@ -27,6 +25,6 @@ def parse_flag(text: str) -> bool:
     return word in _TRUE
 
 
-def parse_flag_argument(value: _Value | str) -> _Value | bool:
+def parse_flag_argument[Value](value: Value | str) -> Value | bool:
     """Parse an argument with `parse_flag` if it is a string, and otherwise return it unchanged."""
     return parse_flag(value) if isinstance(value, str) else value

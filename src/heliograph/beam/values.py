@@ -101,7 +101,7 @@ def _to_string(term: Term) -> object:
     if type(term) is list:
         try:
             return "".join(map(chr, term))
-        except (TypeError, ValueError, OverflowError):
+        except TypeError, ValueError, OverflowError:
             pass
     return format_term(term, limit=_MAX_FORMATTED_CHARS)
 

@@ -9,9 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, Final, TypeVar
-
-_T = TypeVar("_T")
+from typing import Any, Final
 
 INERT_TYPES: Final = frozenset({str, bytes, int, float, bool})
 """The types whose conversion runs none of the application's code."""
@@ -21,7 +19,7 @@ is_reading: Final = _is_reading.get
 """Return whether the caller runs inside `read_guarded`."""
 
 
-def read_guarded(read: Callable[..., _T], *arguments: Any) -> _T:
+def read_guarded[T](read: Callable[..., T], *arguments: Any) -> T:
     """Call a function that converts the application's values."""
     token = _is_reading.set(True)
     try:

@@ -125,7 +125,7 @@ def _mark_sensitive(document: Document, sensitive: AbstractSet[str | None]) -> D
     )
 
 
-def _map_values(
-    entries: Mapping[str, _Entry], change: Callable[[_Entry], _Entry]
-) -> Mapping[str, _Entry]:
+def _map_values[Entry](
+    entries: Mapping[str, Entry], change: Callable[[Entry], Entry]
+) -> Mapping[str, Entry]:
     return MappingProxyType({name: change(entry) for name, entry in entries.items()})

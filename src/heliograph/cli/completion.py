@@ -73,7 +73,7 @@ def _load_catalogs(names: Iterable[str]) -> Catalog | None:
 
     try:
         return catalogs(tuple(names))
-    except (ImportError, OSError, ValueError):
+    except ImportError, OSError, ValueError:
         # Completion can't show errors. The command itself will.
         return None
 

@@ -239,7 +239,7 @@ def write(
     }
     try:
         response = command(path, message, _WRITE_TIMEOUT_S)
-    except (FileNotFoundError, ConnectionRefusedError):
+    except FileNotFoundError, ConnectionRefusedError:
         # Never fall back to the service's socket, because FILE may describe other devices.
         service_socket = _SERVICE_STATE_DIRECTORY / f"{Path(file).stem}.socket"
         fix = (
@@ -268,7 +268,7 @@ def write(
 def _user_name() -> str:
     try:
         return getuser()
-    except (KeyError, OSError):  # a container's user often has no entry in /etc/passwd
+    except KeyError, OSError:  # a container's user often has no entry in /etc/passwd
         if sys.platform == "win32":
             raise
         return f"user {os.getuid()}"

@@ -81,7 +81,7 @@ class RootGroup(LazyGroup):
             raise
         except BrokenPipeError:
             ctx.exit(ExitCode.OK)  # the reader has seen enough
-        except (KeyboardInterrupt, click.Abort):
+        except KeyboardInterrupt, click.Abort:
             ctx.exit(ExitCode.INTERRUPTED)
         except Exception as error:
             known = known_failure(error, ctx.meta.get(_COMMAND_NAME_KEY, ""))

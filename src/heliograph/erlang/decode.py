@@ -115,7 +115,7 @@ def decode(data: bytes, *, limits: Limits = DEFAULT_LIMITS) -> Term:
         if data[1] == COMPRESSED:
             return _decode_compressed(data, limits)
         term, pos = _read(data, 1, end, limits)
-    except (IndexError, StructError):
+    except IndexError, StructError:
         raise DecodeError("unexpected end of data inside a term", end) from None
     except RecursionError:
         raise DecodeError("terms are nested too deeply for the Python stack", 0) from None
@@ -138,7 +138,7 @@ def decode_next(data: bytes, start: int = 0) -> Decoded:
         if data[start] != VERSION:
             raise DecodeError(f"a term starts with byte 131, not {data[start]}", start)
         term, pos = _read(data, start + 1, end)
-    except (IndexError, StructError):
+    except IndexError, StructError:
         pos = end + 1
     except RecursionError:
         raise DecodeError("terms are nested too deeply for the Python stack", start) from None
@@ -186,7 +186,7 @@ def decode_forward(data: bytes, start: int = 0, end: int | None = None) -> tuple
             message, pos = _read_call(data, call, end - start)
         else:
             message, pos = _read(data, after, end - start, level=1)
-    except (IndexError, StructError):
+    except IndexError, StructError:
         raise DecodeError("unexpected end of data inside a term", end - start) from None
     except RecursionError:
         raise DecodeError("terms are nested too deeply for the Python stack", 0) from None
@@ -224,7 +224,7 @@ def decode_forward_to_pid(data: bytes, start: int, end: int) -> tuple[str, Term]
         return None
     try:
         message, pos = _read(data, match.end(), end - start, level=1)
-    except (DecodeError, IndexError, RecursionError, StructError):
+    except DecodeError, IndexError, RecursionError, StructError:
         return None
     length, pid = match.groups()
     if pos != end or ord(length) != len(pid):
@@ -257,7 +257,7 @@ def _decode_compressed(data: bytes, limits: Limits) -> Term:
         raise DecodeError(f"{trailing} bytes follow the term", len(data) - trailing)
     try:
         term, pos = _read(inflated, 0, size, limits)
-    except (IndexError, StructError):
+    except IndexError, StructError:
         pos = size + 1
     except DecodeError as error:
         raise DecodeError(f"{error.reason} in the inflated data", error.offset) from None

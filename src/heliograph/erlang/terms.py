@@ -23,7 +23,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, fields
-from typing import Any, TypeAlias, TypeVar, dataclass_transform
+from typing import Any, TypeAlias, dataclass_transform
 
 __all__ = [
     "Atom",
@@ -44,7 +44,6 @@ __all__ = [
 
 Term: TypeAlias = object
 """Any of the types in the table above. A peer can send any of them, so check the type first."""
-_Kind = TypeVar("_Kind", bound=Any)
 
 
 class Atom(str):
@@ -62,7 +61,7 @@ class Atom(str):
 
 
 @dataclass_transform(frozen_default=True)
-def value(kind: type[_Kind]) -> type[_Kind]:
+def value[Kind: Any](kind: type[Kind]) -> type[Kind]:
     """Turn a class into a hashable dataclass for an immutable term."""
     # Only frozen for type checkers, because `frozen=True` almost doubles the construction cost.
     return dataclass(slots=True, unsafe_hash=True)(kind)

@@ -105,7 +105,7 @@ class HandlerCache:
         if config is not None:
             try:
                 options = dict(config)  # type: ignore[call-overload]  # errors are handled below
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 raise TypeError(
                     f"the configuration is {type(config).__name__}, not a mapping; "
                     f"its options are {option_names}"

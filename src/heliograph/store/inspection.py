@@ -117,7 +117,7 @@ def _find_unlistable_directories(shared: list[Path], number: int) -> dict[str, s
         subdirectory = root / str(number)
         try:
             os.listdir(subdirectory)  # noqa: PTH208 - only to raise if it is unreadable
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             continue
         except OSError as failure:
             errors[str(subdirectory)] = str(failure)

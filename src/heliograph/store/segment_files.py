@@ -304,7 +304,7 @@ def is_gone(path: Path) -> bool:
     """Return whether a path is known not to exist. An inaccessible path counts as existing."""
     try:
         path.lstat()
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return True
     except OSError:
         return False

@@ -219,7 +219,7 @@ class _SessionPlugin:
             self._outside.merge(findings.counts)
 
     @_hook_wrapper
-    def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None, None, None]:
+    def pytest_runtest_setup(self, item: pytest.Item) -> Generator[None]:
         # Violations during setup fail the call phase instead, so that the test still runs.
         try:
             yield
@@ -228,11 +228,11 @@ class _SessionPlugin:
             raise
 
     @_hook_wrapper
-    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None, None, None]:
+    def pytest_runtest_call(self, item: pytest.Item) -> Generator[None]:
         yield from self._run_phase(item, "call")
 
     @_hook_wrapper
-    def pytest_runtest_teardown(self, item: pytest.Item) -> Generator[None, None, None]:
+    def pytest_runtest_teardown(self, item: pytest.Item) -> Generator[None]:
         yield from self._run_phase(item, "teardown")
 
     @_hook_wrapper
@@ -244,7 +244,7 @@ class _SessionPlugin:
             self._outside.merge(phase_findings.counts)
         return report
 
-    def _run_phase(self, item: pytest.Item, when: str) -> Generator[None, None, None]:
+    def _run_phase(self, item: pytest.Item, when: str) -> Generator[None]:
         try:
             yield
         except BaseException:

@@ -77,7 +77,7 @@ def run_vmalert(executable, store, directory, replica, retired="{}"):
         request(f"{store.url}/internal/force_flush")
         try:
             [group] = json.loads(request(f"http://{address}/api/v1/rules"))["data"]["groups"]
-        except (OSError, ValueError):  # vmalert is still starting
+        except OSError, ValueError:  # vmalert is still starting
             return False
         assert [rule["lastError"] for rule in group["rules"] if rule["lastError"]] == []
         active = group["rules"][-1].get("alerts", [])

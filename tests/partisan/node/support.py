@@ -104,7 +104,7 @@ async def read_until_closed(stream: SocketStream) -> bytes:
     try:
         while True:
             data += await stream.receive()
-    except (anyio.EndOfStream, anyio.BrokenResourceError):
+    except anyio.EndOfStream, anyio.BrokenResourceError:
         return data
 
 

@@ -110,7 +110,7 @@ async def pause_and_drain(workers: list[WorkerProcess], timeout_s: float) -> lis
 
     async def all_drained() -> bool:
         statuses[:] = [await worker.send_command("status") for worker in workers]
-        return all(map(is_drained, workers, statuses))
+        return all(map(is_drained, workers, statuses, strict=False))
 
     await async_wait_until(all_drained, timeout=timeout_s, interval=0.1, describe=lambda: statuses)
     return statuses

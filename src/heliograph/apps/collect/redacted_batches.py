@@ -86,5 +86,5 @@ def _restore_nested_keys(original: Value, redacted: Value) -> Value:
     if isinstance(original, dict) and isinstance(redacted, dict):
         return _restore_keys(original, redacted)
     if isinstance(original, list) and isinstance(redacted, list):
-        return list(map(_restore_nested_keys, original, redacted))
+        return list(map(_restore_nested_keys, original, redacted, strict=False))
     return redacted

@@ -103,7 +103,7 @@ async def _check_home_assistant(url: str, token: str, timeout_s: float) -> Findi
         if isinstance(error, PermissionError) and error.errno is None:
             text = text.partition("; ")[0]
             fix = "create a token in an administrator's Home Assistant profile"
-    except (KeyError, TypeError, AttributeError):
+    except KeyError, TypeError, AttributeError:
         text = "the response is not that of Home Assistant"
     else:
         return Finding("home assistant", url, "ok", "accepted the token")

@@ -55,7 +55,7 @@ def check_state_file(config: GatewayConfig, status: GatewayStatus) -> Iterator[F
 def _check_membership(path: Path) -> Finding:
     try:
         StateFile(path).load()
-    except (DecodeError, StateError):
+    except DecodeError, StateError:
         if is_unrelated_file(path):
             fix = "correct cluster.state, or remove the file"
             return Finding("state", str(path), "failed", "is not a membership file", fix)

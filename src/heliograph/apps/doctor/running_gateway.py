@@ -74,7 +74,7 @@ def fetch_status(config: GatewayConfig, timeout_s: float) -> GatewayStatus:
             client.request("GET", "/readyz")
             body = client.getresponse().read(_MAX_STATUS_BYTES)
         return _parse_status(json.loads(body), config)
-    except (OSError, HTTPException, ValueError, TypeError, KeyError, AttributeError):
+    except OSError, HTTPException, ValueError, TypeError, KeyError, AttributeError:
         # Nothing is listening, or it is not a gateway. The check of the port shows which.
         return GatewayStatus()
 

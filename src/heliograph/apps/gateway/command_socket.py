@@ -93,7 +93,7 @@ class CommandSocket:
 def _parse_line(line: bytes) -> Any:
     try:
         return json.loads(line)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return line.decode(errors="replace")
 
 

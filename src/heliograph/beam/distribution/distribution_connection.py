@@ -120,7 +120,7 @@ class Link:
             )
         except FrameError as error:
             return UnreachableError(f"{self.peer}: {error}")
-        except (anyio.EndOfStream, anyio.BrokenResourceError, anyio.ClosedResourceError, OSError):
+        except anyio.EndOfStream, anyio.BrokenResourceError, anyio.ClosedResourceError, OSError:
             return UnreachableError(f"{self.peer} has closed the connection")
         finally:
             await self.close()  # so that further calls fail instead of waiting for a response
@@ -180,7 +180,7 @@ class Link:
         try:
             async with self._write_lock:
                 await self._stream.send(data)
-        except (anyio.BrokenResourceError, anyio.ClosedResourceError, OSError):
+        except anyio.BrokenResourceError, anyio.ClosedResourceError, OSError:
             raise UnreachableError(f"{self.peer} has closed the connection") from None
 
     async def _handle_frame(self, payload: bytes) -> None:
@@ -251,7 +251,7 @@ async def open_link(
         stream = await _open_stream(host, port, tls)
     except ssl.SSLError as error:
         raise _tls_error(node, error) from None
-    except (anyio.BrokenResourceError, anyio.EndOfStream):
+    except anyio.BrokenResourceError, anyio.EndOfStream:
         raise UnreachableError(
             f"{node} closed the connection during the TLS handshake: if it is not starting or "
             "shutting down, check its certificate"

@@ -143,7 +143,7 @@ def find_stale_files(files: Iterable[Path], below: Path) -> list[str]:
             and _GENERATED_MARKER.search(_read_head(path))
         ]
         in_use = _configured_outputs(below) if candidates else set()
-    except (OSError, ProjectError):
+    except OSError, ProjectError:
         return []  # never advise deleting a file that another project might still generate
     # The output path of a Weaver registry is its directory.
     return [shorten(path) for path in sorted(candidates) if not {path, path.parent} & in_use]

@@ -56,7 +56,7 @@ def identify(
     results: list[Identification] = []
     try:
         transport, results = asyncio.run(_identify(transport, unit, link))
-    except (GatewayPathError, GatewayTargetError):
+    except GatewayPathError, GatewayTargetError:
         if unit is not None:
             raise
     if output.json:
@@ -97,7 +97,7 @@ async def _identify(
 
     try:
         return transport, await _probe(transport, unit, options)
-    except (ReplyTimeoutError, LinkLostError, CorruptReplyError):
+    except ReplyTimeoutError, LinkLostError, CorruptReplyError:
         if (other := with_other_framing(transport)) is None:
             raise
         with suppress(DeviceError):

@@ -159,9 +159,9 @@ async def _probe_units(
         for device_id in ids:
             try:
                 values = await _read_probe(link.unit(device_id), object_type, addresses)
-            except (ReplyTimeoutError, CorruptReplyError, DesyncError):
+            except ReplyTimeoutError, CorruptReplyError, DesyncError:
                 yield None  # at most line noise or another unit's late response has arrived
-            except (GatewayPathError, GatewayTargetError, LinkLostError):
+            except GatewayPathError, GatewayTargetError, LinkLostError:
                 continue  # some gateways close the connection if a unit is absent
             except ExceptionReplyError as refusal:
                 yield {"unit": device_id, "values": None, "error": refusal.reason}

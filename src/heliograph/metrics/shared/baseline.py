@@ -79,7 +79,7 @@ def subtract(point: Point, numbers: Sequence[Any]) -> None:
         return
     point.sum -= numbers[0]
     counts = numbers[1] if isinstance(point, HistogramPoint) else _rescale(point, *numbers[1:4])
-    point.counts = tuple(map(sub, point.counts, counts))
+    point.counts = tuple(map(sub, point.counts, counts, strict=False))
     if point.counts and min(point.counts) < 0:  # checking is much faster than clamping
         point.counts = tuple(max(count, 0) for count in point.counts)
     point.count = sum(point.counts)

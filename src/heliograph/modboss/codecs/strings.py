@@ -187,7 +187,7 @@ class Text(_PaddedText):
         raw_encoding: Any = encoding
         try:
             "A".encode(raw_encoding)
-        except (LookupError, TypeError, ValueError):
+        except LookupError, TypeError, ValueError:
             text = f"encoding is {shown(encoding)}; expected a character set such as 'latin-1'"
             raise ValueError(text) from None
         self._encoding = encoding
@@ -318,10 +318,10 @@ def _parse_mac(value: object) -> bytes:
 _PAIR: Final = "[0-9a-fA-F]{2}"
 _MAC: Final = re.compile(f"(?:{_PAIR}:){{5}}{_PAIR}|(?:{_PAIR}-){{5}}{_PAIR}")
 
-_A = TypeVar("_A", ipaddress.IPv4Address, ipaddress.IPv6Address)
 
-
-def _parse_address(kind: type[_A], value: object) -> _A:
+def _parse_address[A: (ipaddress.IPv4Address, ipaddress.IPv6Address)](
+    kind: type[A], value: object
+) -> A:
     if isinstance(value, kind):
         return value
     if not isinstance(value, str):

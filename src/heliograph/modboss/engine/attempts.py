@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Coroutine, Generator
 from collections.abc import Mapping as MappingOf
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph import EMPTY, Error, Ok
 from heliograph.modboss.engine.operation_events import Origin, build_request_metadata
@@ -33,15 +33,14 @@ if TYPE_CHECKING:
 
 Effect: TypeAlias = "tuple[ObjectType, int, Any] | float"
 Steps: TypeAlias = Generator[Effect, Any, Any]
-_T = TypeVar("_T")
 
 
-def run_without_loop(coroutine: Coroutine[Any, Any, _T]) -> _T:
+def run_without_loop[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine to completion without an event loop. It may block but must never suspend."""
     try:
         coroutine.send(None)
     except StopIteration as stop:
-        result: _T = stop.value
+        result: T = stop.value
         return result
     raise RuntimeError(f"{coroutine!r} requires a running event loop")
 

@@ -96,7 +96,7 @@ def check_gaps(max_gap: Any) -> Gaps:
     if isinstance(max_gap, list | tuple):
         try:
             max_gap = dict(max_gap)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             _raise_invalid_gap(
                 f"max_gap is {shown(max_gap)}; a list must contain (type, gap) pairs"
             )

@@ -165,7 +165,7 @@ class Planner:
         table = self._mappings
         try:
             return [table[name] for name in names]
-        except (KeyError, TypeError):  # a name is unknown, unhashable, or a `Field`
+        except KeyError, TypeError:  # a name is unknown, unhashable, or a `Field`
             names = [name.name if isinstance(name, Field) else name for name in names]
             unknown = [name for name in names if not (isinstance(name, str) and name in table)]
             if unknown:

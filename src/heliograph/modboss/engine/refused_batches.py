@@ -23,7 +23,7 @@ _CONFIRMATION_READS: Final = 3
 def find_unanswered_range(
     mappings: Sequence[Mapping],
     responds: Callable[[Sequence[Mapping]], Generator[Effect, Any, bool]],
-    check_responsive: Callable[[], Generator[Effect, Any, None]],
+    check_responsive: Callable[[], Generator[Effect, Any]],
 ) -> Generator[Effect, Any, Sequence[Mapping]]:
     """Find the range of mappings that makes the device ignore a batch.
 
@@ -123,7 +123,7 @@ class Splitter:
         self.refused: dict[Mapping, DeviceError] = {}
         self.was_split: bool = False
 
-    def run(self, batches: Sequence[Batch]) -> Generator[Effect, Any, None]:
+    def run(self, batches: Sequence[Batch]) -> Generator[Effect, Any]:
         """Request all batches and record the findings in the device's `Refusals`."""
         refusals = self._refusals
         is_down = refusals.silences and refusals.witness is None and not refusals.weak
@@ -185,7 +185,7 @@ class Splitter:
 
     # -- Unanswered batches -----------------------------------------------------------------------
 
-    def _find_witness(self, batches: Sequence[Batch]) -> Generator[Effect, Any, None]:
+    def _find_witness(self, batches: Sequence[Batch]) -> Generator[Effect, Any]:
         """Probe an unresponsive device with a single mapping, and raise if it is still down."""
         refusals = self._refusals
         mappings = [mapping for batch in batches for mapping in batch.mappings if mapping.gap_safe]
@@ -196,9 +196,7 @@ class Splitter:
         yield from self._check_responsive(chosen, once=True)
         refusals.witness = chosen
 
-    def _check_responsive(
-        self, witness: Mapping, *, once: bool = False
-    ) -> Generator[Effect, Any, None]:
+    def _check_responsive(self, witness: Mapping, *, once: bool = False) -> Generator[Effect, Any]:
         """Read the witness, and raise unless the device returns its value or rejects it."""
         batch = batch_of((witness,))
         try:
@@ -208,9 +206,7 @@ class Splitter:
                 self._refusals.note_silence()
                 raise
 
-    def _isolate_unanswered(
-        self, batch: Batch, no_response: DeviceError
-    ) -> Generator[Effect, Any, None]:
+    def _isolate_unanswered(self, batch: Batch, no_response: DeviceError) -> Generator[Effect, Any]:
         """Find the mappings in a batch that the device ignores, and read the others."""
         refusals = self._refusals
         witness = refusals.witness

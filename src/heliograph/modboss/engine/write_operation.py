@@ -130,7 +130,7 @@ def _to_pairs(values: Any) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
         pairs = list(values.items() if isinstance(values, MappingOf) else values)
         names = [name.name if isinstance(name, Field) else name for name, _ in pairs]
         return tuple(names), tuple([value for _, value in pairs])
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise OptionError(
             f"values is {shown(values)}; it must be a mapping of names to values, or pairs of both",
             options=("values",),
@@ -189,7 +189,7 @@ def _write_in_parts(
     calls: Calls,
     encoded: MappingOf[str, list[Any]],
     on_response: Any,
-) -> Generator[Effect, Any, None]:
+) -> Generator[Effect, Any]:
     """Write the batches, splitting those that the device rejects.
 
     The first remaining rejection is raised after everything else has been written.

@@ -5,15 +5,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from concurrent.futures import Executor
 
-_T = TypeVar("_T")
 
-
-def start_blocking(call: Callable[[], _T], executor: Executor | None = None) -> asyncio.Future[_T]:
+def start_blocking[T](call: Callable[[], T], executor: Executor | None = None) -> asyncio.Future[T]:
     """Run `call` in `executor` or the loop's default executor, and return its future result.
 
     Executors reject work once the main thread has returned, although other threads and `atexit`

@@ -53,7 +53,7 @@ async def open_serial(
         for _ in range(2):
             await asyncio.sleep(0)
         _check_descriptors(transport.sync_serial)
-    except (asyncio.CancelledError, OSError):
+    except asyncio.CancelledError, OSError:
         transport.close()
         raise
     opened: asyncio.BaseTransport = transport

@@ -45,7 +45,7 @@ def parse(pdu: bytes) -> ParsedRequest:
     """
     try:
         return _parse(pdu)
-    except (struct.error, IndexError):
+    except struct.error, IndexError:
         raise ValueError("the request is truncated") from None
 
 

@@ -53,7 +53,7 @@ def parse_for_mapping(mapping: Mapping, text: str) -> Any:
         except ModbossError:
             nearest = value if nearest is None else nearest
             continue
-        except (TypeError, ValueError, ArithmeticError):  # raised by a custom codec
+        except TypeError, ValueError, ArithmeticError:  # raised by a custom codec
             continue
         return bool(value) if type(mapping.codec) is Boolean else value
     return first if nearest is None else nearest

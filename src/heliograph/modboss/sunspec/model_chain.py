@@ -167,7 +167,7 @@ async def find_unit(link: Link) -> int | None:
             except ExceptionReplyError as error:
                 if not is_refusal(error):
                     break  # the unit is absent
-            except (LinkLostError, ReplyTimeoutError):
+            except LinkLostError, ReplyTimeoutError:
                 break
     return None
 

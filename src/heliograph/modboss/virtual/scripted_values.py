@@ -45,7 +45,7 @@ class Script:
 def _takes_positional_argument(function: Callable[..., Any]) -> bool:
     try:
         inspect.signature(function).bind_partial(0.0)
-    except (TypeError, ValueError):  # ValueError: a built-in function without a signature
+    except TypeError, ValueError:  # ValueError: a built-in function without a signature
         return False
     return True
 

@@ -49,7 +49,7 @@ def take_over(signal: Signal, existing: Any, replacement: Any) -> Callable[[], N
     }[signal]
     try:
         return partial(_run_with_timeout, convert(existing, replacement))
-    except (AttributeError, TypeError):  # not an SDK provider, or one with different internals
+    except AttributeError, TypeError:  # not an SDK provider, or one with different internals
         return None
 
 

@@ -126,7 +126,7 @@ def _convert(value: object, kind: str) -> object:
         return {"true": True, "false": False}.get(str(value).lower())
     try:
         return _NUMBER_TYPES.get(kind, lambda same: same)(value)
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return None
 
 

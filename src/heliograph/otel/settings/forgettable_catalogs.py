@@ -44,7 +44,7 @@ def _files_without_a_module() -> set[Path]:
     file = record.policy.locations.get("pyproject.toml")
     try:
         project = None if file is None else read_project(Path(file))
-    except (OSError, ProjectError):  # `load_known` has reported it
+    except OSError, ProjectError:  # `load_known` has reported it
         return set()
     if project is None or project.name == OWN:  # the toolkit ships the catalogs that it lists
         return set()

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from heliograph import default
 from heliograph._core.declared_catalogs import declared
@@ -50,8 +50,6 @@ from heliograph.otel.settings.variable_parsing import (
     global_provider,
 )
 
-_Options = TypeVar("_Options", bound=CommonOptions)
-
 
 class PipelineSetup(NamedTuple):
     """A resolved call of `configure`."""
@@ -69,7 +67,7 @@ class ProviderSetup(NamedTuple):
     providers: Mapping[Signal, Any]
 
 
-def resolve_common_options(options: _Options) -> _Options:
+def resolve_common_options[Options: CommonOptions](options: Options) -> Options:
     """Return the options with the disabled hooks resolved. The other functions expect these."""
     catalogs = options.catalogs
     if isinstance(catalogs, Iterator):  # spawned children read them again

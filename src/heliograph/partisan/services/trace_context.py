@@ -30,5 +30,5 @@ def carrier_of(pairs: dict[Any, Any]) -> dict[str, str]:
     """Convert a trace context term to a carrier, which is empty if the term is malformed."""
     try:
         return {key.decode(): text.decode() for key, text in pairs.items()}
-    except (AttributeError, UnicodeDecodeError):
+    except AttributeError, UnicodeDecodeError:
         return {}

@@ -71,7 +71,7 @@ def has_exited(worker: str) -> bool:
         return False  # on Windows, `os.kill(pid, 0)` is not a harmless probe
     try:
         os.kill(int(process), 0)
-    except (ProcessLookupError, OverflowError):
+    except ProcessLookupError, OverflowError:
         return True
     except OSError:  # the process belongs to another user
         return False

@@ -136,7 +136,7 @@ class History:
         """Write a batch, bisecting it to skip invalid items. Return how many were skipped."""
         try:
             self._write_batch(batch, worker)
-        except (sqlite3.Error, OSError, DirectoryError):
+        except sqlite3.Error, OSError, DirectoryError:
             raise
         except Exception:
             if batch.size() == 0:

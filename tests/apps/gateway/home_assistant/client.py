@@ -63,7 +63,7 @@ class HomeAssistant:
             states = self._get_states()
             try:
                 return condition(states)
-            except (KeyError, ValueError):  # an entity doesn't exist yet, or has no number yet
+            except KeyError, ValueError:  # an entity doesn't exist yet, or has no number yet
                 return None
 
         def describe() -> dict[str, str]:

@@ -189,7 +189,7 @@ class _Registry:
         """Report an entry that can't be read, and leave the exact diagnosis to Weaver."""
         try:
             yield
-        except (AttributeError, LookupError, TypeError, ValueError):
+        except AttributeError, LookupError, TypeError, ValueError:
             problem = f"the {subject} does not match the registry format"
             self._problems.append(FileProblem(problem, where, "run `weaver registry check`"))
 

@@ -146,7 +146,7 @@ async def _plausibility_comments(transport: Transport, identified: Identificatio
             _likely_profiles(identified)[0].schema, transport, identified.unit
         ) as device:
             implausible = await inspect(device)
-    except (ModbossError, OSError):  # the device has just responded, and the gateway will retry
+    except ModbossError, OSError:  # the device has just responded, and the gateway will retry
         return []
     return [f"    # the profile may be wrong: {text}" for _, text in summaries(implausible)]
 

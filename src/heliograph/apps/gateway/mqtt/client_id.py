@@ -27,7 +27,7 @@ def load_client_id(file: Path, name: str) -> str:
         stored = parse_json(read_bytes(file))
         if stored["place"] == location and isinstance(stored["name"], str):
             return stored["name"]
-    except (OSError, ValueError, TypeError, KeyError):
+    except OSError, ValueError, TypeError, KeyError:
         pass  # the file doesn't exist yet, or a power failure has corrupted it
     generated = f"{name}-{secrets.token_hex(4)}"
     try:

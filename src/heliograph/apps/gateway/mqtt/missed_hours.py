@@ -106,7 +106,7 @@ class MissedHours:
         try:
             for name, hours in parse_json(read_bytes(file)).items():
                 self._samples[name] = {int(hour): Total(*total) for hour, total in hours.items()}
-        except (OSError, ValueError, TypeError, AttributeError):
+        except OSError, ValueError, TypeError, AttributeError:
             self._samples = {}  # the file doesn't exist yet, or a power failure has corrupted it
 
     @property

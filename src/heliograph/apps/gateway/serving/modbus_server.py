@@ -101,7 +101,7 @@ async def _read_request(reader: asyncio.StreamReader) -> _Request:
                 # The framing is lost, so the next request can't be located.
                 raise ValueError("it sent data that is not Modbus/TCP")
             return _Request(transaction_id, unit, await reader.readexactly(size - 1))
-    except (TimeoutError, EOFError):
+    except TimeoutError, EOFError:
         raise ValueError("it sent an incomplete request") from None
 
 
@@ -202,7 +202,7 @@ class ModbusServer:
             await self._handle_requests(inbox, writer, client, task)
         except ValueError as error:
             self._report_rejection(client, str(error))
-        except (OSError, EOFError, asyncio.CancelledError):
+        except OSError, EOFError, asyncio.CancelledError:
             pass  # the client disconnected, or the server is shutting down
         finally:
             receiver.cancel()

@@ -68,7 +68,7 @@ class ServedMeter:
         supplied = self._supplied_names(self.device)
         try:
             registers = self._meter.read(request.address, request.size, values, supplied)
-        except (LookupError, ModbossError, OverflowError):
+        except LookupError, ModbossError, OverflowError:
             raise RefusedError(GATEWAY_TARGET_NO_RESPONSE) from None
         return "memory", read_response(pdu[0], registers)
 

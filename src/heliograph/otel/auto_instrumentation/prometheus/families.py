@@ -268,7 +268,7 @@ def _exemplars(samples: Iterable[Any], now: int) -> tuple[Exemplar, ...]:
         try:
             trace_id = int(labels["trace_id"], 16)
             span_id = int(labels["span_id"], 16)
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             continue
         if not (0 < trace_id < 2**128 and 0 < span_id < 2**64):  # for example, decimal IDs
             continue

@@ -16,7 +16,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import ClassVar, Final, TypeAlias, TypeVar, dataclass_transform
+from typing import ClassVar, Final, TypeAlias, dataclass_transform
 
 from heliograph.partisan.wire import Atom, NodeSpec, Term
 from heliograph.partisan.wire.messages import MANAGER, UNDEFINED, Message, Unknown
@@ -126,11 +126,9 @@ Input: TypeAlias = Start | Join | Leave | Met | Received | Lost | Peeked | Fired
 
 # --- effects ---
 
-Kind = TypeVar("Kind")
-
 
 @dataclass_transform(frozen_default=True)
-def _fast_dataclass(kind: type[Kind]) -> type[Kind]:
+def _fast_dataclass[Kind](kind: type[Kind]) -> type[Kind]:
     """Create a dataclass that is only frozen for type checkers, since freezing is slow."""
     return dataclass(slots=True, unsafe_hash=True)(kind)
 

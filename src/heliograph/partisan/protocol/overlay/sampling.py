@@ -6,15 +6,13 @@ The bias is less than one in 2**40, which doesn't matter for selecting neighbors
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from random import Random
 
-T = TypeVar("T")
 
-
-def draw(random: Random, items: list[T], count: int) -> list[T]:
+def draw[T](random: Random, items: list[T], count: int) -> list[T]:
     """Return up to `count` items in random order, using a partial Fisher-Yates shuffle.
 
     Args:
