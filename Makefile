@@ -35,7 +35,7 @@ PYTEST_WITH_COVERAGE := COVERAGE_PROCESS_START="$(CURDIR)/pyproject.toml" $(PYTE
 export PYTHONDONTWRITEBYTECODE :=
 
 .PHONY: help demo test test-all unit scenarios matrix format generated docs bench counts clean lint types types-all layers \
-    types-newest generated-check slow coverage suites oldest newest test-on simulate load soak outage sharing release
+    generated-check slow coverage suites oldest newest test-on simulate load soak outage sharing release
 
 ##@ Everyday targets
 
@@ -57,7 +57,7 @@ unit: $(DEV) ## run the quick tests, or any tests that you name: ARGS="tests/cor
 scenarios: $(DEV) ## run freshly generated scenarios; ARGS="modbus --count 10000"
 	@$(BIN)/python -m tests.scenarios $(ARGS)
 
-matrix: $(VENV)/.matrix ## test on Python 3.11 to 3.15, with and without extras; ARGS="-s core-3.15"
+matrix: $(VENV)/.matrix ## test with and without extras; ARGS="-s core-3.15"
 	$(BIN)/nox $(ARGS)
 
 format: $(DEV) ## format the code and apply ruff's fixes
@@ -76,7 +76,7 @@ test-all: export WITH_COVERAGE := yes
 # The slower tests wait for servers that may take a while to start.
 test-all slow coverage: export HELIOGRAPH_TEST_TIMEOUT ?= 120
 test-all: $(DEV) ## run `make test` and every slower check
-	@MAKE="$(MAKE)" scripts/run-steps $@ test types-newest types-all slow suites coverage oldest newest docs
+	@MAKE="$(MAKE)" scripts/run-steps $@ test types-all slow suites coverage oldest newest docs
 
 ##@ Steps of `make test`
 
@@ -95,9 +95,6 @@ generated-check: $(DEV) ## validate the catalogs and check that their outputs ar
 	$(BIN)/python -m heliograph catalog check --strict
 
 ##@ Further steps of `make test-all`
-
-types-newest: $(DEV) ## run mypy for the newest supported Python
-	$(BIN)/mypy --python-version 3.15
 
 # Each platform has a separate cache; otherwise, each run would invalidate the previous one's.
 mypy_for = $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --no-warn-unreachable

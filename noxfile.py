@@ -9,7 +9,7 @@ import sys
 
 import nox
 
-PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
+PYTHON_VERSIONS = ("3.15",)
 PIP_OPTIONS = ("--constraint", "constraints.txt", "--no-compile")
 PYTEST = ("python", "-m", "pytest", "-m", "not slow and not thorough")
 

@@ -101,8 +101,6 @@ async def poll_with_pymodbus(
     before = time.process_time()
     await asyncio.sleep(seconds)
     used = time.process_time() - before
-    # Stop the tasks with a flag, because on Python 3.11 a call that has just received its response
-    # swallows a cancellation.
     stopping = True
     await asyncio.gather(*tasks)
     for client in clients:

@@ -9,10 +9,9 @@ There are two baselines, which both use the OpenTelemetry SDK's OTLP/HTTP export
 traces, metrics and logs, as `otel.configure` does. The other only sets up traces. The startup of a
 web application is measured in `benchmarks.service`.
 
-The script runs without a catalog, with a generated module and with a YAML file. Each variant is
-measured on this interpreter, and on `python3.15` from PATH, or on `python3.14` if the packages
-can't be installed for that. Instructions need `valgrind`. They hardly vary, so each script is
-counted once. `benchmarks.counts` checks the same scripts against their budgets.
+The script runs without a catalog, with a generated module and with a YAML file. Instructions need
+`valgrind`. They hardly vary, so each script is counted once. `benchmarks.counts` checks the same
+scripts against their budgets.
 
 The auto-instrumentation row times `otel.configure(auto_instrument=True)` from process start, with
 and without five instrumentation packages whose libraries the script doesn't use. It runs the wheel
@@ -33,7 +32,7 @@ import subprocess
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from importlib.metadata import entry_points
 from importlib.resources import files
 from pathlib import Path
@@ -59,7 +58,6 @@ GOALS = {"no catalog": 1.25, "generated module": 1.3, "YAML file": 1.4}
 """The maximum ratio to the SDK's instructions, for each variant of the script."""
 
 _MAX_ROUNDS = 13
-_NEWEST_VERSIONS = ("3.15", "3.14")
 _THREE_SIGNALS = "OpenTelemetry SDK, three signals"
 _TRACES_ONLY = "OpenTelemetry SDK, traces only"
 _UNUSED_INSTRUMENTATIONS = ("django", "flask", "grpc", "requests", "sqlite3")
@@ -263,13 +261,13 @@ def _auto_instrumented_with(packages: tuple[str, ...], installation: str) -> Scr
     return Script(sys.executable, _HELIOGRAPH.format(auto_instrument=True), variables)
 
 
-def instruction_rows(runner: Runner, python: str, suffix: str = "") -> Iterator[Row]:
+def instruction_rows(runner: Runner, python: str) -> Iterator[Row]:
     """Compare each variant's instructions with the SDK's, unless valgrind is missing."""
     case = "instructions of a script that exports one span"
     if shutil.which("valgrind") is None:
         baseline = f"{_THREE_SIGNALS} (needs valgrind on PATH)"
         for variant, goal in GOALS.items():
-            yield Row(f"{case}, {variant}{suffix}", None, baseline, None, None, goal)
+            yield Row(f"{case}, {variant}", None, baseline, None, None, goal)
         return
     scripts = runner.variants(python)
     with ThreadPoolExecutor(os.cpu_count()) as pool:
@@ -277,7 +275,7 @@ def instruction_rows(runner: Runner, python: str, suffix: str = "") -> Iterator[
     theirs = counts["SDK"].result()
     for variant, goal in GOALS.items():
         ours = counts[variant].result()
-        name = f"{case}, {variant}{suffix}"
+        name = f"{case}, {variant}"
         yield Row(name, ours, _THREE_SIGNALS, theirs, ours / theirs, goal, "million")
 
 
@@ -295,10 +293,10 @@ def _run_rounds(
     return costs
 
 
-def _total_time_rows(costs: Mapping[str, list[Cost]], suffix: str = "") -> Iterator[Row]:
+def _total_time_rows(costs: Mapping[str, list[Cost]]) -> Iterator[Row]:
     total = {name: [cost.total_ns for cost in rounds] for name, rounds in costs.items()}
     for variant in GOALS:
-        case = f"CPU time of a script that exports one span, {variant}{suffix}"
+        case = f"CPU time of a script that exports one span, {variant}"
         yield compared(case, total[variant], _THREE_SIGNALS, total["SDK"], None)
         if variant == "no catalog" and "SDK traces" in total:
             yield compared(case, total[variant], _TRACES_ONLY, total["SDK traces"], None)
@@ -329,7 +327,7 @@ def metrics_service_rows(python: str, effort: Effort) -> Iterator[Row]:
     yield Row(case, our_mib, baseline, their_mib, our_mib / their_mib, None, "MiB")
 
 
-def _this_python_rows(runner: Runner, wheel: Path, effort: Effort) -> Iterator[Row]:
+def _script_rows(runner: Runner, wheel: Path, effort: Effort) -> Iterator[Row]:
     python = install_in_environment(wheel, sys.executable)
     yield from instruction_rows(runner, python)
 
@@ -354,29 +352,7 @@ def _this_python_rows(runner: Runner, wheel: Path, effort: Effort) -> Iterator[R
     yield from metrics_service_rows(python, effort)
 
 
-def _install_for_newest_python(wheel: Path) -> tuple[str, str] | None:
-    """Return the version and the interpreter of the newest environment that can be installed."""
-    for version in _NEWEST_VERSIONS:
-        if path := shutil.which(f"python{version}"):
-            with suppress(subprocess.CalledProcessError):  # pip has printed the reason
-                return version, install_in_environment(wheel, path)
-    return None
-
-
-def _newest_python_rows(runner: Runner, wheel: Path, effort: Effort) -> Iterator[Row]:
-    newest = _install_for_newest_python(wheel)
-    if newest is None:
-        baseline = f"{_THREE_SIGNALS} (needs Python {' or '.join(_NEWEST_VERSIONS)} on PATH)"
-        yield Row("the same scripts on the newest Python", None, baseline, None, None, None)
-        return
-    version, python = newest
-    suffix = f", Python {version}"
-    yield from instruction_rows(runner, python, suffix)
-    yield from _total_time_rows(_run_rounds(runner, runner.variants(python), effort), suffix)
-
-
 def rows(effort: Effort) -> Iterator[Row]:
     """Build and install the wheel, and measure the scripts."""
     with built_wheel() as wheel, script_runner() as runner:
-        yield from _this_python_rows(runner, wheel, effort)
-        yield from _newest_python_rows(runner, wheel, effort)
+        yield from _script_rows(runner, wheel, effort)

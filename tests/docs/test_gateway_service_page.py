@@ -22,7 +22,7 @@ from tests.support.processes import BIN, REPOSITORY
 PAGE = REPOSITORY / "docs/applications/gateway-service.md"
 UNIT = REPOSITORY / "examples/gateway/heliograph-gateway.service"
 SUDO = re.compile(r"(?m)^\$ sudo (-u heliograph )?")
-SYSTEM_SETUP = re.compile(r"apt-get |python3 -m venv |useradd |\S+/pip |.* /etc/systemd/")
+SYSTEM_SETUP = re.compile(r"apt-get |python3\.15 -m venv |useradd |\S+/pip |.* /etc/systemd/")
 
 
 def relocate(text, root):

@@ -19,9 +19,8 @@ pytestmark = [
 ]
 
 DEFAULT_STAGES = ["test", "docs", "slow", "unit", "prometheus-3", "engines", "counts"]
-RELEASE_STAGES = ["recipes", "newest-python", "types-newest", "types-all", "suites"]
-RELEASE_STAGES += ["oldest", "newest"]
-RELEASE_STAGES += ["forky", "forky-processes", "wheel-cache", "without-gil", "windows-tests"]
+RELEASE_STAGES = ["recipes", "demo", "types-all", "suites", "oldest", "newest"]
+RELEASE_STAGES += ["forky", "without-gil", "windows-tests"]
 
 
 def run_ci(root, scripts, *arguments, schema="schema.json"):
@@ -35,7 +34,7 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
     commands = ["apt-get", "dpkg-query", "make"]
     commands += ["engines", "otelcol", "prometheus", "promtool", "recipes"]
-    commands += ["counts", "test-as-user", "test-on", "wheel-cache", "windows-tests", "without-gil"]
+    commands += ["counts", "test-as-user", "test-on", "windows-tests", "without-gil"]
     defaults = dict.fromkeys(commands, "") | {
         "sudo": 'exec "$@"',
         "victoria-metrics": "echo -opentelemetry.usePrometheusNaming",
@@ -48,7 +47,9 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     env = {
         "PATH": f"{directory}:/usr/bin:/bin",
         "PROMETHEUS_3_DIRECTORY": str(directory),
+        "PYTHON": sys.executable,
         "TMPDIR": str(root),
+        "HELIOGRAPH_ROTEL": "rotel-agent",
         "HELIOGRAPH_WEAVER_SCHEMA": schema,
     }
 

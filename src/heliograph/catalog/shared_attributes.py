@@ -12,13 +12,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import Final
 
 from heliograph.catalog.exported import attribute_type
 from heliograph.catalog.model import Document, EventSpec, FieldSpec, MetricSpec, SpanSpec
-
-if TYPE_CHECKING:
-    _Entry = TypeVar("_Entry")
 
 _log: Final = logging.getLogger("heliograph.catalog")
 _logged: Final = set[str]()
