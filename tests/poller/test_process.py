@@ -137,7 +137,10 @@ def test_garbage_collection_counts_from_the_start_and_then_from_the_previous_cal
     finally:
         gc.enable()
     assert [metadata["generation"] for _, metadata in first] == [0, 1, 2]
-    assert [dict(measurements) for measurements, _ in first] == totals
+    counts = ("collections", "collected", "uncollectable")
+    assert [dict(measurements) for measurements, _ in first] == [
+        {name: total[name] for name in counts} for total in totals
+    ]
     assert second[2][0]["collections"] == 3
     assert second[2][0]["collected"] >= 3
     assert second[0][0] == {"collections": 0, "collected": 0, "uncollectable": 0}

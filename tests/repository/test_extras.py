@@ -34,7 +34,7 @@ def test_missing_dependency_names_the_extra(code: str, missing: str, part: str, 
 
     last_line = completed.stderr.splitlines()[-1]
     assert part in last_line
-    assert last_line.endswith(install_hint(extra))
+    assert install_hint(extra) in last_line  # Python may append a similar module's name
 
 
 def test_no_source_file_advises_installing_by_name() -> None:

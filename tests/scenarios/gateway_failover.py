@@ -14,7 +14,7 @@ import json
 import math
 import tempfile
 import time
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from contextvars import ContextVar
 from pathlib import Path
 from unittest.mock import patch
@@ -201,7 +201,8 @@ class FailoverSimulation(MisbehaviorSimulation):
         self.check_leased_registers([*self.writes, *self.failed_writes])
 
     async def run_plant(self):
-        async with await asyncio.start_server(self.device.serve, "127.0.0.1", DEVICE_PORT):
+        # `async with` would wait for the connections of the machines that lost power.
+        with closing(await asyncio.start_server(self.device.serve, "127.0.0.1", DEVICE_PORT)):
             for machine in self.machines:
                 self.write_config(machine)
                 machine.start()

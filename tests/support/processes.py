@@ -31,7 +31,9 @@ def clean_environment(**variables: str) -> dict[str, str]:
         for name, value in os.environ.items()
         if not name.startswith(_TEST_RUN_VARIABLES)
     }
-    defaults = {"PYTHONUTF8": "1", "PYTHONDONTWRITEBYTECODE": "1", "PYTHONWARNINGS": "error"}
+    # Tests deliberately fork processes that have threads.
+    warnings = "error,ignore:This process:DeprecationWarning"
+    defaults = {"PYTHONUTF8": "1", "PYTHONDONTWRITEBYTECODE": "1", "PYTHONWARNINGS": warnings}
     return {**inherited, **defaults, **variables}
 
 

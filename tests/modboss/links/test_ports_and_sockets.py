@@ -65,7 +65,7 @@ async def test_strict_verification_error_suggests_a_custom_context(
     server_context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     server_context.load_cert_chain(legacy_certificates / "plc.pem")
     strict = ssl.create_default_context(cafile=str(legacy_certificates / "plant.pem"))
-    strict.verify_flags |= ssl.VERIFY_X509_STRICT  # the default since Python 3.13
+    strict.verify_flags |= ssl.VERIFY_X509_STRICT
     older = ssl.create_default_context(cafile=str(legacy_certificates / "plant.pem"))
     older.verify_flags &= ~ssl.VERIFY_X509_STRICT
 
@@ -79,7 +79,7 @@ async def test_strict_verification_error_suggests_a_custom_context(
         async with Link(Tls("127.0.0.1", port, context=older, **where)) as link:
             await link.connect()
         async with Link(Tls("127.0.0.1", port, context=strict, **where)) as link:
-            with pytest.raises(UnreachableError, match=r"Python 3\.13 and later .* context="):
+            with pytest.raises(UnreachableError, match=r"strict checks .* context="):
                 await link.connect()
 
 

@@ -12,7 +12,7 @@ import os
 import signal
 import sys
 import threading
-from types import ModuleType
+from types import LazyImportType, ModuleType
 
 LIBRARIES = (
     "asyncio",
@@ -25,6 +25,8 @@ LIBRARIES = (
     "uvicorn.server",
 )
 changes = set()
+lazy_imports = set()
+"""These names change when they are first used."""
 
 
 def record_calls(owner, name, kind):
@@ -51,6 +53,8 @@ def snapshot(modules):
         state[f"finder {finder.__module__.removeprefix('heliograph.')}"] = True
     for module in modules:
         for name, value in vars(module).copy().items():
+            if isinstance(value, LazyImportType):
+                lazy_imports.add(f"{module.__name__}.{name}")
             if callable(value) and not isinstance(value, ModuleType):
                 state[f"{module.__name__}.{name}"] = value
             if isinstance(value, type) and value.__module__ == module.__name__:
@@ -79,4 +83,4 @@ from heliograph import otel  # noqa: E402 - importing it is part of the change
 otel.configure("none", auto_instrument=True, disabled_hooks=sys.argv[1:], exit_timeout=0)
 after = snapshot(loaded)
 changes.update(key for key in before | after if before.get(key) is not after.get(key))
-sys.stdout.write(json.dumps(sorted(changes)))
+sys.stdout.write(json.dumps(sorted(changes - lazy_imports)))

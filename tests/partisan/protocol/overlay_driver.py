@@ -13,7 +13,7 @@ from heliograph.partisan.protocol.overlay.interface import Overlay
 from heliograph.partisan.protocol.overlay_core import Footing, OverlayCore
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term
 from heliograph.partisan.wire.messages import UNDEFINED, Hello, State
-from tests.partisan.protocol.support import N1, N2, N3, SECOND_NS, CoreDriver, T, of_type
+from tests.partisan.protocol.support import N1, N2, N3, SECOND_NS, CoreDriver, of_type
 
 
 def node_spec(name: Atom, *ports: int) -> NodeSpec:
@@ -103,7 +103,7 @@ class OverlayCoreDriver(CoreDriver):
             connections.append(self.complete_dial(state))
         return connections
 
-    def effects_of(self, effect_type: type[T]) -> list[T]:
+    def effects_of[T](self, effect_type: type[T]) -> list[T]:
         """Return the effects of the most recent input that are instances of `effect_type`."""
         return of_type(effect_type, self.effects)
 

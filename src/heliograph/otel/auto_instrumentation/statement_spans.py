@@ -176,7 +176,9 @@ def trace_sqlite_shortcuts() -> None:
 
         def _run(self, method: str, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
             statement = _open_statement()
-            if statement is None:
+            # Newer instrumentations record metrics for every statement, so they can't be bypassed.
+            has_metrics = getattr(self._self_integration, "_duration_histogram", True) is not None
+            if statement is None or has_metrics:
                 traced = dbapi.get_traced_cursor_proxy(self.__wrapped__, self._self_integration)
                 return getattr(traced, method)(*args, **options)
             with _DuplicateSpan(statement.get_span_context()):
@@ -188,11 +190,7 @@ def trace_sqlite_shortcuts() -> None:
             self._self_integration: Any = db_api_integration
 
         def cursor(self, *args: Any, **options: Any) -> Any:
-            integration = self._self_integration
-            # With the stable database conventions, the driver records metrics for every statement.
-            if getattr(integration, "_duration_histogram", "unknown") is not None:
-                return super().cursor(*args, **options)
-            return SqliteCursor(self.__wrapped__.cursor(*args, **options), integration)
+            return SqliteCursor(self.__wrapped__.cursor(*args, **options), self._self_integration)
 
         def execute(self, *args: Any, **options: Any) -> Any:
             return self._shortcut("execute")(*args, **options)
