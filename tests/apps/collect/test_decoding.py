@@ -215,3 +215,9 @@ def test_arbitrary_bytes_decode_or_raise_malformed_error(body: bytes, signal: Si
 def test_success_response_is_empty() -> None:
     assert success_response_body("logs", "protobuf") == b""
     assert success_response_body("logs", "json") == b"{}"
+
+
+def test_json_id_survives_whatever_its_base64_digits_are():
+    (span,) = decode_json_spans({"spanId": "fbfffbfffbfffbff"})
+
+    assert span.span_id == "fbfffbfffbfffbff"
