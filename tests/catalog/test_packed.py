@@ -5,6 +5,8 @@ from __future__ import annotations
 
 import subprocess
 import sys
+import sysconfig
+from pathlib import Path
 
 import pytest
 
@@ -27,9 +29,13 @@ print(len(seen), "modboss.read" in load("modboss").spans, *headers)
 # PyInstaller follows heliograph's optional imports into whatever is installed. An application like
 # this one wouldn't have these libraries, and analyzing them takes most of the time.
 UNUSED_LIBRARIES = ("django", "docutils", "flask", "numpy", "pygments", "redis", "werkzeug")
+SHARED_LIBRARY = Path(*sysconfig.get_config_vars("LIBDIR", "INSTSONAME"))
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(
+    not SHARED_LIBRARY.exists(), reason="PyInstaller needs libpython, which this Python lacks"
+)
 def test_a_packed_program_finds_its_catalogs_and_exports(tmp_path):
     (tmp_path / "app.py").write_text(PROGRAM, "utf-8")
     pack = [sys.executable, "-m", "PyInstaller", "--onedir", "--log-level", "ERROR", "app.py"]

@@ -15,36 +15,46 @@ _PAGE_HTML = """<!doctype html>
 <script type="importmap">IMPORTS</script>
 <script type="module">
 import { OTLPTraceExporter } from "@opentelemetry/exporter-trace-otlp-http";
-import { BasicTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-base";
+import { SimpleSpanProcessor, TracerProvider } from "@opentelemetry/sdk-trace";
 
 const url = new URLSearchParams(location.search).get("to") + "/v1/traces";
 const exporter = new OTLPTraceExporter({ url, headers: { "x-team": "shop" } });
-const provider = new BasicTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] });
+const provider = new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] });
 provider.getTracer("page").startSpan("shop.checkout").end();
 provider.forceFlush().then(() => { document.title = "sent"; });
 </script>
 """
 
 
-def _build_import_map(node_modules: Path) -> dict[str, str]:
+def _resolve_target(target: str | dict) -> str | None:
+    """Return the file that a browser gets from a package's conditional export or import."""
+    if isinstance(target, str):
+        return target.removeprefix("./")
+    condition = next((name for name in ("module", "import", "default") if name in target), None)
+    return condition and _resolve_target(target[condition])
+
+
+def _build_import_map(node_modules: Path) -> dict[str, dict]:
     """Return the URL path of each module that the packages import by name."""
-    paths = {}
+    imports = {}
+    scopes = {}
     for file in (node_modules / "@opentelemetry").glob("*/package.json"):
         package = json.loads(file.read_text("utf-8"))
         name = package["name"]
-        for subpath, export in package.get("exports", {".": package}).items():
-            module = export.get("module") or export.get("default")
-            if isinstance(module, dict):
-                module = module["default"]
-            if module is not None:
-                paths[name + subpath[1:]] = f"/{name}/{module.removeprefix('./')}"
-    return paths
+        for subpath, target in package.get("exports", {".": package}).items():
+            if module := _resolve_target(target):
+                imports[name + subpath[1:]] = f"/{name}/{module}"
+        scopes[f"/{name}/"] = {
+            alias: f"/{name}/{_resolve_target(target)}"
+            for alias, target in package.get("imports", {}).items()
+        }
+    return {"imports": imports, "scopes": scopes}
 
 
 @contextmanager
 def serve_sdk_page(node_modules: Path) -> Iterator[str]:
     """Serve the page and the packages in `node_modules`, and yield the page's URL."""
-    page = _PAGE_HTML.replace("IMPORTS", json.dumps({"imports": _build_import_map(node_modules)}))
+    page = _PAGE_HTML.replace("IMPORTS", json.dumps(_build_import_map(node_modules)))
 
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:

@@ -32,6 +32,7 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     directory = root / ".ci"
     directory.mkdir()
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
+    shutil.copy(REPOSITORY / ".python-version", root)
     commands = ["apt-get", "dpkg-query", "make"]
     commands += ["engines", "otelcol", "prometheus", "promtool", "recipes"]
     commands += ["counts", "test-as-user", "test-on", "windows-tests", "without-gil"]
