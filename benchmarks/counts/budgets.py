@@ -28,7 +28,8 @@ _HEADER = f"""\
 
 def current_environment() -> str:
     """Describe what the ratios depend on: the interpreter's build, and the baseline's version."""
-    python = f"{platform.python_implementation()} {platform.python_version()} in {sys.base_prefix}"
+    prefix = Path(sys.base_prefix).resolve()  # a version manager may link to it
+    python = f"{platform.python_implementation()} {platform.python_version()} in {prefix}"
     build = f"{platform.python_compiler()}, {platform.machine()}"
     return f"{python} ({build}), opentelemetry-sdk=={version('opentelemetry-sdk')}"
 
