@@ -6,9 +6,9 @@ from __future__ import annotations
 import os
 import re
 import signal
+from collections import defaultdict
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -40,24 +40,19 @@ def served(page: str) -> int:
     return sum(map(int, re.findall(ROUTE, page)))
 
 
-def totals(receiver: ScriptedCollector, name: str) -> list[Any]:
-    """Return the total of the order route's series in each export, oldest first."""
-    return [
-        sum(point.count if hasattr(point, "count") else point.as_double for point in points)
-        for metric in receiver.accepted("metrics")
-        if metric.name == name
-        and (
-            points := [
-                point
-                for point in (*metric.histogram.data_points, *metric.sum.data_points)
-                if any(
-                    (attribute.key, attribute.value.string_value) == ("http.route", "/{order}")
-                    or attribute.key == "express"
-                    for attribute in point.attributes
-                )
-            ]
-        )
-    ]
+def totals(receiver: ScriptedCollector, name: str) -> list[list[float]]:
+    """Return the exported values of each of the order route's series, oldest first."""
+    series = defaultdict(list)
+    for metric in receiver.accepted("metrics"):
+        if metric.name != name:
+            continue
+        for point in (*metric.histogram.data_points, *metric.sum.data_points):
+            attributes = {attribute.key: attribute.value for attribute in point.attributes}
+            route = attributes.get("http.route")
+            if "express" in attributes or (route and route.string_value == "/{order}"):
+                value = point.count if hasattr(point, "count") else point.as_double
+                series[str(sorted(attributes.items()))].append(value)
+    return list(series.values())
 
 
 @pytest.mark.parametrize("kind", SERVERS)
@@ -104,9 +99,9 @@ def test_fastapi_metrics_are_aggregated_across_workers(kind: str, tmp_path: Path
     assert {served(page) for page in pages} == {REQUEST_COUNT}, server.read_log()
     assert {sum_samples(page, "shop_orders_total") for page in pages} == {REQUEST_COUNT}
     assert all(sum_samples(page, CPU) > 0 for page in pages)
-    for exported in (durations, orders):
-        assert exported == sorted(exported)
-        assert exported[-1] == REQUEST_COUNT, server.read_log()
+    for series in (durations, orders):
+        assert series == [sorted(values) for values in series]
+        assert sum(values[-1] for values in series) == REQUEST_COUNT, server.read_log()
     assert exemplars & traces
 
 
