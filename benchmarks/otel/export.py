@@ -28,7 +28,7 @@ from heliograph.catalog import load
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from opentelemetry._logs import Logger
+    from opentelemetry.logs import Logger
     from opentelemetry.metrics import Meter
     from opentelemetry.sdk.trace.sampling import Sampler
     from opentelemetry.trace import Tracer
@@ -45,10 +45,9 @@ class SdkExport:
     """The SDK's tracer, meter and logger, with its OTLP exporters."""
 
     def __init__(self, endpoint: str) -> None:
-        # Importing these warns from SDK 1.46 on, where the tests load this package too.
-        from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
-        from opentelemetry.sdk._logs import LoggerProvider
-        from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
+        from opentelemetry.exporter.otlp.proto.http.log_exporter import OTLPLogExporter
+        from opentelemetry.sdk.logs import LoggerProvider
+        from opentelemetry.sdk.logs.export import BatchLogRecordProcessor
 
         spans = OTLPSpanExporter(f"{endpoint}/v1/traces")
         reader = PeriodicExportingMetricReader(OTLPMetricExporter(f"{endpoint}/v1/metrics"))
