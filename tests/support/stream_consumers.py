@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from itertools import groupby
+from itertools import groupby, takewhile
 
 from heliograph.apps.collect import NumberPoint, decode
 from tests.support.scripted_collector import Response, ScriptedCollector
@@ -62,11 +62,14 @@ def prometheus_increase(metrics, name):
     """Return `sum(increase(name[...]))` over all samples, without extrapolation.
 
     A series' first sample is only a reference. Prometheus ignores a repeat of the latest sample.
-    It rejects any other whose millisecond isn't later, so this fails on such a sample.
+    It rejects any other whose millisecond isn't later, so this fails on such a sample. First zeros
+    are exempt, because another worker may send them again, and their order can't change a count.
     """
     total = 0
     for samples in _group_samples(metrics, name, "Prometheus"):
-        times, values = zip(*(sample for sample, _ in groupby(samples)), strict=True)
+        first_zeros = list(takewhile(lambda sample: sample[1] == 0, samples))
+        stored = sorted(first_zeros) + samples[len(first_zeros) :]
+        times, values = zip(*(sample for sample, _ in groupby(stored)), strict=True)
         assert list(times) == sorted(set(times)), f"out of order: {name} {samples}"
         total += count_increase(values) - values[0]
     return total
