@@ -64,12 +64,6 @@ def serve_sdk_page(node_modules: Path) -> Iterator[str]:
                 self.respond(200, "text/html", page.encode())
             elif file.is_file():
                 self.respond(200, "text/javascript", file.read_bytes())
-            elif file.with_name(f"{file.name}.js").is_file():
-                self.redirect(f"{path}.js")
-            elif (file / "browser" / "index.js").is_file():  # the packages' browser build
-                self.redirect(f"{path}/browser/index.js")
-            elif (file / "index.js").is_file():
-                self.redirect(f"{path}/index.js")
             else:
                 self.respond(404, "text/plain")
 
@@ -79,12 +73,6 @@ def serve_sdk_page(node_modules: Path) -> Iterator[str]:
             self.send_header("Content-Length", str(len(body)))
             self.end_headers()
             self.wfile.write(body)
-
-        def redirect(self, location: str) -> None:
-            self.send_response(302)
-            self.send_header("Location", location)
-            self.send_header("Content-Length", "0")
-            self.end_headers()
 
         def log_message(self, *_: object) -> None:
             """Suppress the access log."""
