@@ -277,6 +277,20 @@ def test_editable_install_copies_nothing_that_could_go_stale(tmp_path: Path) -> 
         assert Path(archive.read(path_file).decode().strip()) == PROJECT / "src"
 
 
+def test_build_rejects_an_unsupported_python(tmp_path: Path) -> None:
+    for name in ("hatch_build.py", "LICENSE", "README.md"):
+        (tmp_path / name).write_bytes((PROJECT / name).read_bytes())
+    pyproject = (PROJECT / "pyproject.toml").read_text("utf-8")
+    pyproject = re.sub(r"requires-python = .*", 'requires-python = ">=99"', pyproject)
+    (tmp_path / "pyproject.toml").write_text(pyproject, "utf-8")
+    command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel"]
+
+    completed = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+
+    assert completed.returncode == 1
+    assert "needs Python >=99" in completed.stderr
+
+
 def test_editable_install_finds_catalogs_in_the_checkout() -> None:
     assert find_catalog_directory() == PROJECT / "catalogs"
 
