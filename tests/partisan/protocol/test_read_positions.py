@@ -83,3 +83,20 @@ def test_oldest_resuming_neighbor_is_evicted():
         peers.resume(peer, now=0)
 
     assert peers.resuming_peers(now=0) == [N2, N3]
+
+
+def test_latest_of_the_returned_positions_applies():
+    positions = ReadPositions()
+    newer_default = DEFAULT._replace(incarnation=b"second", began=200)
+    for stamp in (position(3), DEFAULT, position(5), newer_default, position(4), DEFAULT):
+        positions.advance(CHAT, stamp)
+
+    assert list(positions) == [(CHAT, position(5)), (CHAT, newer_default)]
+
+
+def test_default_without_a_count_stands_for_one_subscription():
+    positions = ReadPositions()
+    positions.add(CHAT, DEFAULT)
+
+    assert positions.count_subscriptions(CHAT) == 1
+    assert positions.count_subscriptions(NEWS) == 0

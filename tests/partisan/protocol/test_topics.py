@@ -11,7 +11,9 @@ from hypothesis import strategies as st
 
 from heliograph.partisan.protocol import ProtocolConfig, broadcast_streams, topics
 from heliograph.partisan.protocol.broadcast_ids import (
+    DEFAULT_POSITION,
     MESSAGE,
+    POSITION,
     RepairRequest,
     Stamp,
     context_of,
@@ -21,8 +23,17 @@ from heliograph.partisan.protocol.broadcast_streams import Missed, Stream
 from heliograph.partisan.protocol.effects import Write, WriteAll
 from heliograph.partisan.protocol.inputs import TimerKey
 from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+from heliograph.partisan.protocol.read_positions import ReadPositions
 from heliograph.partisan.wire import Atom, decode
-from heliograph.partisan.wire.messages import UNDEFINED, Broadcast, Graft, IHave, Prune, parse
+from heliograph.partisan.wire.messages import (
+    UNDEFINED,
+    Broadcast,
+    Graft,
+    IgnoredIHave,
+    IHave,
+    Prune,
+    parse,
+)
 from tests.partisan.protocol.support import N1, N2, N3, SECOND_NS, TreesDriver, of_type
 
 HOUR = 3_600 * SECOND_NS
@@ -363,7 +374,7 @@ def test_missing_head_is_offered_as_a_hint_until_it_arrives():
 def test_unread_offer_omits_read_messages_and_those_of_erlang_nodes():
     node = RecordingNode()
     node.receive(stamp(1).pack())
-    positions = node.topics.positions(CHAT)
+    positions = node.topics.positions(CHAT, subscriptions=1)
     node.receive(b"an Erlang node's ID")
     node.receive(stamp(2).pack())
 
@@ -371,3 +382,78 @@ def test_unread_offer_omits_read_messages_and_those_of_erlang_nodes():
 
     assert parse_stamp(first_expected[1]).sequence == 2
     assert offered == [(CHAT, stamp(2).pack())]
+
+
+def return_position(node, sequence):
+    """Report that the node's predecessor has read the stream up to just before `sequence`."""
+    node.topics.add_returned(CHAT, stamp(sequence)._replace(kind=POSITION))
+    node.topics.add_returned(CHAT, Stamp(DEFAULT_POSITION, b"former", HOUR, 1, 0, 0))
+
+
+@pytest.mark.parametrize("is_position_first", [True, False])
+def test_gap_excludes_what_the_predecessor_has_read(is_position_first):
+    node = RecordingNode()
+    if is_position_first:
+        return_position(node, 8)
+    node.receive(stamp(10).pack())
+    return_position(node, 8)
+
+    node.fire("repair", times=10)
+
+    assert node.gaps == [2]
+
+
+def test_unread_messages_exclude_those_that_arrive_after_the_snapshot():
+    node = RecordingNode()
+    for sequence in (2, 4, 6):
+        node.receive(stamp(sequence).pack())
+    node.receive(stamp(1, sender=b"second").pack())
+    node.receive(b"an Erlang node's ID")
+    topic = node.topics.get(CHAT)
+    snapshot = topic.snapshot()
+    for sequence in (5, 7):
+        node.receive(stamp(sequence).pack())
+    return_position(node, 3)
+
+    entries, total = topic.find_unread(snapshot)
+
+    assert [entry.stamp for entry in entries] == [stamp(4), stamp(6)]
+    assert total == 2
+
+
+def test_cache_for_a_replay_includes_the_messages_of_erlang_nodes():
+    node = RecordingNode()
+    node.receive(b"an Erlang node's ID")
+    node.trees.broadcast(CHAT, "its own", 0)
+
+    assert [entry.id for entry in node.topics.get(CHAT).cached()] == [b"an Erlang node's ID"]
+
+
+def test_only_streams_with_a_known_position_are_pinned():
+    node = RecordingNode()
+    node.receive(stamp(1).pack())
+    node.receive(stamp(1).pack(), topic=OTHER)
+    newer = stamp(1, sender=b"second")._replace(began=2 * HOUR)
+    node.receive(newer.pack())
+    default = Stamp(DEFAULT_POSITION, b"former", HOUR, 1, 0, 0)
+    positions = ReadPositions()
+    positions.add(CHAT, default)
+
+    node.topics.pin_positions(positions)
+
+    assert list(positions) == [(CHAT, newer._replace(kind=POSITION)), (CHAT, default)]
+
+
+def test_positions_in_an_unused_topic_are_only_its_default():
+    [(topic, default)] = RecordingNode().topics.positions(CHAT, subscriptions=2)
+
+    assert (topic, default.kind, default.previous) == (CHAT, DEFAULT_POSITION, 2)
+
+
+def test_positions_of_a_stranger_are_not_returned_to_it():
+    node = RecordingNode()
+    node.trees.lost(N2)
+    default = Stamp(DEFAULT_POSITION, b"former", HOUR, 1, 0, 0)
+    node.trees.received(N2, IgnoredIHave(default.pack(), CHAT, 0, N2, N2), UNDEFINED, 0)
+
+    assert of_type(WriteAll, node.trees.reached(N2, 0)) == []
