@@ -39,10 +39,16 @@ def catalog(tmp_path):
     return tmp_path / "scale.yaml"
 
 
+def configure_recording(telemetry, catalog):
+    """Start a bridge that builds spans and log records, although nothing receives them."""
+    signals = ["traces", "metrics", "logs"]
+    return configure("none", signals=signals, telemetry=telemetry, catalogs=catalog)
+
+
 @pytest.mark.medium
 def test_mistyped_values_are_logged_once(catalog, caplog):
     telemetry = Telemetry()
-    with configure("none", telemetry=telemetry, catalogs=catalog) as bridge:
+    with configure_recording(telemetry, catalog) as bridge:
         for _ in range(3):
             telemetry.execute("scale.weighed", {"weight": float("nan"), "pieces": 1.5}, {})
             telemetry.execute("scale.weighed", {"weight": "heavy"}, {"hall": ["a"]})
@@ -63,7 +69,7 @@ def test_mistyped_values_are_logged_once(catalog, caplog):
 
 def test_valid_and_missing_values_are_not_logged(catalog, caplog):
     telemetry = Telemetry()
-    with configure("none", telemetry=telemetry, catalogs=catalog):
+    with configure_recording(telemetry, catalog):
         telemetry.execute("scale.weighed", {"weight": 1, "pieces": 2.0}, {"hall": 7})
         telemetry.execute("scale.weighed", {"weight": None}, {"hall": None})
         telemetry.execute("scale.weighed", {}, {})
@@ -78,7 +84,7 @@ def test_warning_about_a_decreasing_sum_names_the_setting_that_allows_it(
     if not is_monotonic:
         catalog.write_text(CATALOG.replace("instrument: sum", "instrument: sum, monotonic: false"))
     telemetry = Telemetry()
-    with configure("none", telemetry=telemetry, catalogs=catalog):
+    with configure_recording(telemetry, catalog):
         telemetry.execute("scale.weighed", {"weight": -1.0}, {})
 
     assert ("monotonic: false" in caplog.text) is is_monotonic
@@ -114,7 +120,7 @@ def test_problem_describes_the_mismatch(value, expected, problem):
 
 def test_mistyped_bound_field_is_logged(catalog, caplog):
     telemetry = Telemetry()
-    with configure("none", telemetry=telemetry, catalogs=catalog), bind(shift="2"):
+    with configure_recording(telemetry, catalog), bind(shift="2"):
         telemetry.execute("scale.weighed", {}, {})
 
     (message,) = caplog.messages

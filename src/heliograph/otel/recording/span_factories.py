@@ -26,18 +26,30 @@ from heliograph.otel.recording.current_span import (
     run_sampler,
     trace_of,
 )
+from heliograph.otel.recording.demand import Demand
 from heliograph.otel.recording.handled_request import HandledRequest
 from heliograph.otel.recording.head_sampling import follows_local_parent, ignores_attributes
 from heliograph.otel.recording.ids import RandomIds
 from heliograph.otel.recording.recorded_span import Operation
 
 _Data: TypeAlias = "Mapping[str, Any]"
-SpanFactory: TypeAlias = "Callable[[Context, int, _Data, _Data, SpanContext | None], ContextSpan]"
-"""Creates a span from a parent context, a start time, the start event's data and a twin's IDs."""
+SpanFactory: TypeAlias = Callable[
+    [Context, int, _Data, _Data, SpanContext | None], ContextSpan | None
+]
+"""Creates a span from a parent context, a start time, the start event's data and a twin's IDs.
+
+It returns None if nothing needs the span.
+"""
 
 
-def builtin_span_factory(operation: Operation, sampler: Sampler, ids: IdGenerator) -> SpanFactory:
-    """Return a span factory for the built-in pipeline."""
+def builtin_span_factory(
+    operation: Operation, sampler: Sampler, ids: IdGenerator, demand: Demand | None
+) -> SpanFactory:
+    """Return a span factory for the built-in pipeline.
+
+    While `demand` has no receiver, only a request or message gets a span, which records nothing.
+    It still owns the fields that are bound in it, and has IDs for logs and outgoing headers.
+    """
     open_span = operation.open
     take = operation.at_start.take
     name = operation.name
@@ -59,7 +71,10 @@ def builtin_span_factory(operation: Operation, sampler: Sampler, ids: IdGenerato
         measurements: Mapping[str, Any],
         metadata: Mapping[str, Any],
         twin: SpanContext | None,
-    ) -> ContextSpan:
+    ) -> ContextSpan | None:
+        is_received = demand is None or demand.has_receiver()
+        if not (is_received or is_entry_kind or _has_remote_span(previous)):
+            return None
         enclosing = previous.get(CURRENT_SPAN)
         parent: SpanIds | SpanContext | None
         if isinstance(enclosing, SpanIds) and not enclosing.left_behind:
@@ -92,7 +107,7 @@ def builtin_span_factory(operation: Operation, sampler: Sampler, ids: IdGenerato
                 sampler, previous, trace_id, bits, name, kind, attributes
             )
         span: ContextSpan
-        if recording:
+        if recording and is_received:
             if not extracts_early:
                 conversion = take(attributes, measurements, metadata)
             span = open_span(
@@ -148,7 +163,7 @@ def tracer_span_factory(
 def require_parent(create_span: SpanFactory) -> SpanFactory:
     """Wrap a span factory so that a span without a parent isn't recorded."""
 
-    def create_child(previous: Context, start_time: int, *details: Any) -> ContextSpan:
+    def create_child(previous: Context, start_time: int, *details: Any) -> ContextSpan | None:
         if CURRENT_SPAN in previous:
             return create_span(previous, start_time, *details)
         return UnsampledSpan(0, 0, 0, None, start_time)
