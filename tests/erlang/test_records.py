@@ -57,7 +57,7 @@ def test_record_is_decoded_encoded_and_formatted_as_in_erlang(record, encoding, 
 def test_record_round_trips(module, name, fields, exported):
     record = Record(module, name, fields, exported)
 
-    assert same(decode(encode(record)), record)
+    assert same(decode(encode(record, for_erlang=False)), record)
     assert same(pickle.loads(pickle.dumps(record)), record)
 
 

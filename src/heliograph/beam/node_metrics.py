@@ -16,7 +16,8 @@ import anyio
 
 from heliograph._core.spans import now
 from heliograph.beam.errors import RemoteCallError, UnreachableError
-from heliograph.erlang import Atom, Term, encode
+from heliograph.erlang import Atom, Term
+from heliograph.erlang.encode import encode_lossless
 
 if TYPE_CHECKING:
     from heliograph.beam.connection_interface import BeamConnection
@@ -144,7 +145,7 @@ class MetricPoller:
             match key:
                 case ("exported", row_key) if (parsed := self._parse_key(row_key)) is not None:
                     group, _ = parsed
-                    group.set_baseline(encode(row_key), cells)
+                    group.set_baseline(encode_lossless(row_key), cells)
 
     def _apply_rows(self, rows: list[Any]) -> None:
         for key, _, *cells in rows:
@@ -152,10 +153,11 @@ class MetricPoller:
             if parsed is None:
                 continue
             group, tags = parsed
-            group.update(encode(key), tags, cells)
+            encoded_key = encode_lossless(key)
+            group.update(encoded_key, tags, cells)
             if self._progress.differences:
                 # With the earliest modification time, only a poller's first fetch returns this row.
-                self._unexported[encode(key)] = (Atom("exported"), key), _EARLIEST_TIME_MS, *cells
+                self._unexported[encoded_key] = (Atom("exported"), key), _EARLIEST_TIME_MS, *cells
 
     def _parse_key(self, key: Term) -> tuple[Group, list[Term] | None] | None:
         """Return a row's group and tag values. The tags are None for the overflow row."""

@@ -9,20 +9,27 @@ bit string with 8 bits in its last byte, and an atom with a two-byte length. Tha
 `heliograph.erlang.decode` distinguish them from `bytes` and `Atom("undefined")`.
 
 The empty string is the exception: a bit string of no bytes crashes the VM of recent Erlang/OTP
-releases, such as 29.0. Data for Erlang must therefore be encoded with `for_erlang=True`.
+releases, such as 29.0. `encode` therefore writes it as an empty binary. Nodes use
+`encode_lossless`, and rewrite a frame if its receiver may be an Erlang node.
 """
 
 from __future__ import annotations
 
+import sys
 import zlib
 from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+from enum import Enum
+from itertools import chain
 from math import isfinite
 from struct import Struct
 from struct import error as StructError  # noqa: N812 - a class with a lowercase name
+from types import NoneType
 from typing import Any, Final
 
-from heliograph.erlang.errors import EncodeError
-from heliograph.erlang.limits import DEFAULT_LIMITS
+from heliograph.erlang.decode import decode
+from heliograph.erlang.errors import DecodeError, EncodeError
+from heliograph.erlang.limits import DEFAULT_LIMITS, MAX_HASH_COLLISIONS, Limits
 from heliograph.erlang.tags import (
     ATOM_UTF8,
     BINARY,
@@ -57,7 +64,6 @@ from heliograph.erlang.terms import (
     Record,
     Reference,
     Term,
-    TermMap,
 )
 
 __all__ = ["encode"]
@@ -80,6 +86,7 @@ _MAP_HEADERS: Final = tuple([bytes([MAP, 0, 0, 0, size]) for size in range(256)]
 
 _tag_u16: Final = Struct(">BH").pack
 _tag_u32: Final = Struct(">BI").pack
+_tag_u32_u8: Final = Struct(">BIB").pack
 _tag_i32: Final = Struct(">Bi").pack
 _tag_double: Final = Struct(">Bd").pack
 _u8x2: Final = Struct(">BB").pack
@@ -88,11 +95,30 @@ _u32x2: Final = Struct(">II").pack
 _u32x3: Final = Struct(">III").pack
 _u64_u32: Final = Struct(">QI").pack
 
-Add = Callable[[bytes], object]
-"""Appends a chunk to the output."""
+_DISTINCT_KEY_TYPES: Final = frozenset({str, Atom, bytes, int, float, NoneType})
+"""Unequal values of these types remain unequal. `True` is encoded like `Atom("true")`."""
 
 
-def encode(term: Term, *, compression: int = 0, within: int = 0, for_erlang: bool = False) -> bytes:
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Options:
+    """Settings of `write_term`."""
+
+    empty_str: bytes = ENCODED_EMPTY_STR
+    """The encoding of `""`."""
+    checks_keys: bool = False
+    """Whether to reject a map whose keys the decoder would reject."""
+    max_bytes: int = sys.maxsize
+    """The output size at which encoding is aborted. Not every element is followed by a check, so
+    the caller must check the final size."""
+    too_large: Callable[[int], EncodeError] = EncodeError
+    """Creates the error for an output that has exceeded `max_bytes`, given its size so far."""
+
+
+_LOSSLESS: Final = Options()
+_FOR_ERLANG: Final = Options(empty_str=_BINARY_HEADERS[0])
+
+
+def encode(term: Term, *, compression: int = 0, within: int = 0, for_erlang: bool = True) -> bytes:
     """Encode a term in the External Term Format, starting with the version byte 131.
 
     Args:
@@ -101,37 +127,51 @@ def encode(term: Term, *, compression: int = 0, within: int = 0, for_erlang: boo
         compression: The zlib level, from 0 to 9. As in Erlang, the term is only compressed if that
             makes it smaller.
         within: The nesting depth at which the term will be embedded in another term.
-        for_erlang: Whether to write `""` like `b""`. Set this if Erlang will read the result,
-            because the encoding that distinguishes the two crashes recent versions of its VM.
+        for_erlang: Whether to write `""` like `b""`. Pass False only if Erlang will never read the
+            result, because the encoding that distinguishes the two crashes recent versions of its
+            VM.
 
     Raises:
         EncodeError: The term contains an unsupported type, NaN or infinity, is too large for the
             format, or is nested deeper than 128 levels.
     """
-    parts = pieces(term, within=within)
-    if for_erlang:
-        # Compare by identity, because the content of a binary may be the same six bytes.
-        parts = [_BINARY_HEADERS[0] if part is ENCODED_EMPTY_STR else part for part in parts]
-    uncompressed = b"".join(parts)
+    output = bytearray()
+    write_term(term, output, _FOR_ERLANG if for_erlang else _LOSSLESS, within)
     if compression:
-        packed = zlib.compress(memoryview(uncompressed)[1:], compression)
-        if len(packed) + 5 < len(uncompressed) - 1:
-            return b"\x83P" + _u32(len(uncompressed) - 1) + packed
-    return uncompressed
+        packed = zlib.compress(output, compression)
+        if len(packed) + 5 < len(output):
+            return b"\x83P" + _u32(len(output)) + packed
+    return b"\x83" + output
 
 
-def pieces(term: Term, *, within: int = 0) -> list[bytes]:
-    """Like `encode`, but return a list of chunks so that the caller can build a frame in one copy.
+def encode_lossless(term: Term) -> bytes:
+    """Encode a term so that `decode` distinguishes `""` from `b""`. Erlang must not read this."""
+    output = bytearray()
+    write_term(term, output, _LOSSLESS)
+    return b"\x83" + output
+
+
+def write_term(term: Term, output: bytearray, options: Options, within: int = 0) -> None:
+    """Append a term without the version byte.
+
+    Copy the result instead of calling `take_bytes`, which shrinks the buffer. The C allocator then
+    maps new memory for each large message, which doubled the CPU time of sending one of 1 MB.
 
     Raises:
-        EncodeError: See `encode`.
+        EncodeError: See `encode` and `Options`.
     """
-    parts = [b"\x83"]
     try:
-        _write(term, parts.append, DEFAULT_LIMITS.depth - within)
+        _write(term, output, options, DEFAULT_LIMITS.depth - within)
     except RecursionError:
         raise EncodeError("terms are nested too deeply for the Python stack") from None
-    return parts
+
+
+def require_decodable(encoded: bytes, limits: Limits = DEFAULT_LIMITS) -> Term:
+    """Decode the encoder's own output, and raise `EncodeError` if a receiver would reject it."""
+    try:
+        return decode(encoded, limits=limits)
+    except DecodeError as error:
+        raise EncodeError(f"the receiver would reject this message: {error.reason}") from None
 
 
 def _encode_atom(atom: Atom) -> bytes:
@@ -153,34 +193,34 @@ def _encode_atom(atom: Atom) -> bytes:
     return encoded
 
 
-def _write(term: Any, add: Add, depth_left: int) -> None:
+def _write(term: Any, output: bytearray, options: Options, depth_left: int) -> None:
     # Check exact types first, because subclasses are rare. The loops here and in `_write_map`
     # repeat the most common cases of `_write_leaf`, which saves a call per element.
     kind = type(term)
     elements: Iterable[Any]
-    if kind is dict or kind is TermMap:
-        _write_map(term, add, depth_left)
-        return
     if kind is tuple:
         size = len(term)
-        add(_TUPLE_HEADERS[size] if size < 256 else _tag_u32(LARGE_TUPLE, size))
+        output += _TUPLE_HEADERS[size] if size < 256 else _tag_u32(LARGE_TUPLE, size)
         elements = term
+    elif kind is dict:
+        _write_map(term, output, options, depth_left)
+        return
     elif kind is list:
         size = len(term)
         if not size:
-            add(_ENCODED_NIL)
+            output += _ENCODED_NIL
             return
         if type(term[0]) is int and size < 65536 and _is_string(term):
-            add(_tag_u16(STRING, size))
-            add(bytes(term))
+            output += _tag_u16(STRING, size)
+            output += bytes(term)
             return
-        add(_LIST_HEADERS[size] if size < 256 else _tag_u32(LIST, size))
+        output += _LIST_HEADERS[size] if size < 256 else _tag_u32(LIST, size)
         elements = term
     elif kind is ImproperList:
-        add(_tag_u32(LIST, len(term.elements)))
+        output += _tag_u32(LIST, len(term.elements))
         elements = (*term.elements, term.tail)
     else:
-        _write_leaf(term, kind, add, depth_left)
+        _write_leaf(term, kind, output, options, depth_left)
         return
 
     if not depth_left:
@@ -190,75 +230,123 @@ def _write(term: Any, add: Add, depth_left: int) -> None:
         element_type = type(element)
         if element_type is Atom:
             try:
-                add(_ATOM_CACHE[element])
+                output += _ATOM_CACHE[element]
             except KeyError:
-                add(_encode_atom(element))
-        elif element_type is int and 0 <= element < 256:
-            add(_SMALL_INTEGERS[element])
+                output += _encode_atom(element)
+            continue  # atoms and small integers are too short to be worth a size check
+        if element_type is int and 0 <= element < 256:
+            output += _SMALL_INTEGERS[element]
+            continue
+        if element_type is tuple or element_type is list or element_type is ImproperList:
+            _write(element, output, options, depth_left)
         elif element_type is bytes and len(element) < 256:
-            add(_BINARY_HEADERS[len(element)])
-            add(element)
-        elif element_type is bytes:
-            _write_binary(element, add)
+            output += _BINARY_HEADERS[len(element)]
+            output += element
+        elif element_type is str:
+            _write_text(element, output, options)
         elif element_type is dict:
-            _write_map(element, add, depth_left)
+            _write_map(element, output, options, depth_left)
         else:
-            _write(element, add, depth_left)
+            _write_leaf(element, element_type, output, options, depth_left)
+        if len(output) > options.max_bytes:
+            raise options.too_large(len(output))
     if kind is list:
-        add(_ENCODED_NIL)
+        output += _ENCODED_NIL
 
 
-def _write_map(term: Mapping[Any, Any], add: Add, depth_left: int) -> None:
+def _write_map(
+    term: Mapping[Any, Any], output: bytearray, options: Options, depth_left: int
+) -> None:
     if not depth_left:
         raise _too_deep()
     depth_left -= 1
     size = len(term)
-    add(_MAP_HEADERS[size] if size < 256 else _tag_u32(MAP, size))
+    output += _MAP_HEADERS[size] if size < 256 else _tag_u32(MAP, size)
+    has_other_keys = False
     for key, value in term.items():
-        if type(key) is Atom:
+        key_type = type(key)
+        if key_type is Atom:
             try:
-                add(_ATOM_CACHE[key])
+                output += _ATOM_CACHE[key]
             except KeyError:
-                add(_encode_atom(key))
+                output += _encode_atom(key)
+        elif key_type is str:
+            _write_text(key, output, options)
+        elif key_type is int:
+            output += _encode_integer(key)
         else:
-            _write(key, add, depth_left)
+            has_other_keys = True
+            _write(key, output, options, depth_left)
         value_type = type(value)
-        if value_type is bool:
-            add(_TRUE if value else _FALSE)
-        elif value_type is int and 0 <= value < 256:
-            add(_SMALL_INTEGERS[value])
-        elif value_type is Atom:
-            add(_ATOM_CACHE.get(value) or _encode_atom(value))
+        if value_type is Atom:
+            output += _ATOM_CACHE.get(value) or _encode_atom(value)
+        elif value_type is int:
+            output += _SMALL_INTEGERS[value] if 0 <= value < 256 else _encode_integer(value)
+        elif value_type is bool:
+            output += _TRUE if value else _FALSE
+        elif value_type is str:
+            _write_text(value, output, options)
         elif value_type is dict:
-            _write_map(value, add, depth_left)
+            _write_map(value, output, options, depth_left)
         else:
-            _write(value, add, depth_left)
+            _write(value, output, options, depth_left)
+        if len(output) > options.max_bytes:
+            raise options.too_large(len(output))
+    if options.checks_keys and (
+        has_other_keys or size > MAX_HASH_COLLISIONS or type(term) is not dict
+    ):
+        _check_keys(term)
 
 
-def _write_leaf(term: Any, kind: type, add: Add, depth_left: int) -> None:
-    if kind is Atom:
-        add(_encode_atom(term))
-    elif kind is int:
-        _write_integer(term, add)
-    elif kind is bytes:
-        _write_binary(term, add)
+def _check_keys(term: Mapping[Any, Any]) -> None:
+    """Raise `EncodeError` if the decoder would find duplicate keys or a hash flood in a map.
+
+    Decoding is slow, so it is skipped for the maps that can't fail.
+    """
+    if _has_distinct_keys(term) and (
+        len(term) <= MAX_HASH_COLLISIONS
+        or len(term) - len(set(map(hash, term))) < MAX_HASH_COLLISIONS
+    ):
+        return
+    require_decodable(encode_lossless(term))
+
+
+def _has_distinct_keys(term: Mapping[Any, Any]) -> bool:
+    """Return whether a map's keys are certain to be distinct after encoding."""
+    if not isinstance(term, (dict, frozendict)):
+        return False  # other mappings, such as those for HTTP headers, may repeat a key
+    key_types = set(map(type, term))
+    if key_types == {tuple}:
+        key_types = set(map(type, chain.from_iterable(term)))
+    return key_types <= _DISTINCT_KEY_TYPES or all(issubclass(kind, Enum) for kind in key_types)
+
+
+def _write_leaf(
+    term: Any, kind: type, output: bytearray, options: Options, depth_left: int
+) -> None:
+    if kind is bytes:
+        _write_binary(term, output, options)
     elif kind is str:
-        _write_text(term, add)
-    elif term is None:
-        add(_ENCODED_NONE)
-    elif kind is bool:
-        add(_TRUE if term else _FALSE)
+        _write_text(term, output, options)
+    elif kind is int:
+        output += _encode_integer(term)
     elif kind is float:
         if not isfinite(term):
             raise EncodeError(
                 f"cannot encode the float {term}: Erlang's term format, which all nodes use, has no"
                 " NaN or infinity. Send None or a string instead"
             )
-        add(_tag_double(NEW_FLOAT, term))
+        output += _tag_double(NEW_FLOAT, term)
+    elif term is None:
+        output += _ENCODED_NONE
+    elif kind is bool:
+        output += _TRUE if term else _FALSE
+    elif kind is Atom:
+        output += _encode_atom(term)
     elif isinstance(term, Mapping):
-        _write_map(term, add, depth_left)
+        _write_map(term, output, options, depth_left)
     else:
-        _write_uncommon(term, add, depth_left)
+        _write_uncommon(term, output, options, depth_left)
 
 
 def _too_deep() -> EncodeError:
@@ -279,60 +367,64 @@ def _is_string(term: list[object]) -> bool:
     return True
 
 
-def _write_integer(number: int, add: Add) -> None:
+def _encode_integer(number: int) -> bytes:
     if 0 <= number < 256:
-        add(_SMALL_INTEGERS[number])
-    elif -0x8000_0000 <= number < 0x8000_0000:
-        add(_tag_i32(INTEGER, number))
-    else:
-        size = (number.bit_length() + 7) // 8
-        if size > DEFAULT_LIMITS.integer:
-            raise EncodeError(
-                f"an integer has at most {DEFAULT_LIMITS.integer} bytes, not {size}; send a binary"
-            )
-        add(bytes([SMALL_BIG, size]) if size < 256 else _tag_u32(LARGE_BIG, size))
-        add(b"\x01" if number < 0 else b"\x00")
-        add(abs(number).to_bytes(size, "little"))
+        return _SMALL_INTEGERS[number]
+    if -0x8000_0000 <= number < 0x8000_0000:
+        return _tag_i32(INTEGER, number)
+    size = (number.bit_length() + 7) // 8
+    if size > DEFAULT_LIMITS.integer:
+        raise EncodeError(
+            f"an integer has at most {DEFAULT_LIMITS.integer} bytes, not {size}; send a binary"
+        )
+    header = _u8x2(SMALL_BIG, size) if size < 256 else _tag_u32(LARGE_BIG, size)
+    sign = b"\x01" if number < 0 else b"\x00"
+    return header + sign + abs(number).to_bytes(size, "little")
 
 
-def _write_binary(data: bytes, add: Add) -> None:
-    if len(data) > 0xFFFF_FFFF:
-        raise EncodeError(f"a binary has at most {0xFFFF_FFFF} bytes, not {len(data)}")
-    add(_tag_u32(BINARY, len(data)))
-    add(data)
+def _write_binary(data: bytes, output: bytearray, options: Options) -> None:
+    size = len(data)
+    if size > options.max_bytes:
+        raise options.too_large(len(output) + size)
+    if size > 0xFFFF_FFFF:
+        raise EncodeError(f"a binary has at most {0xFFFF_FFFF} bytes, not {size}")
+    output += _tag_u32(BINARY, size)
+    output += data
 
 
-def _write_text(text: str, add: Add) -> None:
+def _write_text(text: str, output: bytearray, options: Options) -> None:
     if not text:
-        add(ENCODED_EMPTY_STR)
+        output += options.empty_str
         return
+    if len(text) > options.max_bytes:
+        raise options.too_large(len(output) + len(text))
     data = text.encode("utf-8", "surrogatepass")
-    add(_tag_u32(BIT_BINARY, len(data)) + b"\x08")
-    add(data)
+    output += _tag_u32_u8(BIT_BINARY, len(data), 8)
+    output += data
 
 
-def _write_uncommon(term: Any, add: Add, depth_left: int) -> None:
+def _write_uncommon(term: Any, output: bytearray, options: Options, depth_left: int) -> None:
     if isinstance(term, Pid | Reference | Port | Export | BitString | Fun):
         try:
-            add(_encode_special(term))
+            output += _encode_special(term)
         except StructError:
             raise EncodeError(f"a number is too large for the format: {term!r}") from None
     elif isinstance(term, Record):
-        _write_record(term, add, depth_left)
+        _write_record(term, output, options, depth_left)
     elif isinstance(term, Atom):
-        add(_encode_atom(term))
+        output += _encode_atom(term)
     elif isinstance(term, int):
-        _write_integer(int(term), add)
+        output += _encode_integer(int(term))
     elif isinstance(term, bytes | bytearray | memoryview):
-        _write_binary(bytes(term), add)
+        _write_binary(bytes(term), output, options)
     elif isinstance(term, float):
-        _write(float(term), add, depth_left)
+        _write(float(term), output, options, depth_left)
     elif isinstance(term, tuple):
-        _write(tuple(term), add, depth_left)
+        _write(tuple(term), output, options, depth_left)
     elif isinstance(term, list):
-        _write(list(term), add, depth_left)
+        _write(list(term), output, options, depth_left)
     elif isinstance(term, str):
-        _write_text(term, add)
+        _write_text(term, output, options)
     else:
         raise EncodeError(
             f"cannot write {type(term).__qualname__} as an Erlang term: {term!r:.200}. Use str,"
@@ -340,17 +432,19 @@ def _write_uncommon(term: Any, add: Add, depth_left: int) -> None:
         )
 
 
-def _write_record(record: Record, add: Add, depth_left: int) -> None:
+def _write_record(record: Record, output: bytearray, options: Options, depth_left: int) -> None:
     if not depth_left:
         raise _too_deep()
-    add(_tag_u32(RECORD, len(record.fields)))
-    add(b"\x01" if record.exported else b"\x00")
-    add(_encode_atom(record.module))
-    add(_encode_atom(record.name))
+    output += _tag_u32(RECORD, len(record.fields))
+    output += b"\x01" if record.exported else b"\x00"
+    output += _encode_atom(record.module)
+    output += _encode_atom(record.name)
     for name, _ in record.fields:
-        add(_encode_atom(name))
+        output += _encode_atom(name)
     for _, value in record.fields:
-        _write(value, add, depth_left - 1)
+        _write(value, output, options, depth_left - 1)
+        if len(output) > options.max_bytes:
+            raise options.too_large(len(output))
 
 
 def _encode_special(term: Pid | Reference | Port | Export | BitString | Fun) -> bytes:

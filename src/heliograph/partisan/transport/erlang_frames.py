@@ -38,4 +38,4 @@ def frame_for_erlang(frame: bytes) -> bytes:
     # The match may be inside a binary, so only decoding can locate the strings.
     term = decode(frame[_LENGTH_BYTES:], limits=_OWN_FRAME_LIMITS)
     level = _ZLIB_LEVEL if compressed else 0
-    return add_length_prefix(encode(term, compression=level, for_erlang=True))
+    return add_length_prefix(encode(term, compression=level))
