@@ -15,6 +15,7 @@ from heliograph.erlang.errors import (
 
 __all__ = [
     "CallError",
+    "ChangesDroppedError",
     "DecodeError",
     "EncodeError",
     "FrameError",
@@ -42,6 +43,10 @@ PartisanError = ErlangError
 """Base class of all errors of `heliograph.partisan`."""
 
 _MAX_TERM_REPR_CHARS = 200
+
+
+class ChangesDroppedError(LocalError, RuntimeError):
+    """A `Node.changes` stream overflowed. Resynchronize from `Node.members`, then read on."""
 
 
 class InboxClosedError(LocalError, LookupError):
@@ -108,7 +113,7 @@ class MismatchError(RemoteError, ValueError):
 
 
 class JoinError(RemoteError, ConnectionError):
-    """The join failed: the peer is unreachable, or has a different name or protocol."""
+    """The peer to join is unreachable, has a different name or protocol, or a full membership."""
 
 
 class NotConnectedError(RemoteError, ConnectionError):

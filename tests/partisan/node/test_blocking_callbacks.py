@@ -8,7 +8,8 @@ from queue import SimpleQueue
 
 import pytest
 
-from heliograph.partisan import Limits, Node
+from heliograph.partisan import Change, Limits, Node
+from heliograph.partisan.services import call_thread
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
@@ -35,7 +36,7 @@ def test_callbacks_run_in_order_and_may_use_the_node():
 
 
 @pytest.mark.medium
-def test_blocked_callback_delays_no_served_function_and_its_backlog_is_limited(caplog):
+def test_blocked_callback_delays_no_served_function_and_a_full_queue_loses_no_peer():
     started = threading.Event()
     release = threading.Event()
     seen = []
@@ -55,10 +56,43 @@ def test_blocked_callback_delays_no_served_function_and_its_backlog_is_limited(c
         visit(shop, "b@127.0.0.1")
         visit(shop, "c@127.0.0.1")
         release.set()
-        wait_until(lambda: len(seen) == 2)
+        wait_until(lambda: len(seen) == 3)
 
-    assert seen == ["a@127.0.0.1", "b@127.0.0.1"]
-    assert any("dropped" in line and "c@127.0.0.1" in line for line in caplog.messages)
+    assert seen == ["a@127.0.0.1", "b@127.0.0.1", "c@127.0.0.1"]
+
+
+@pytest.mark.parametrize(
+    ("max_coalesced", "expected"),
+    [(10, ["up a", "down b", "down a", "up b"]), (2, ["up a", "down a", "up b"])],
+)
+def test_full_callback_queue_keeps_the_latest_changes_in_order(
+    monkeypatch, caplog, max_coalesced, expected
+):
+    monkeypatch.setattr(call_thread, "_MAX_COALESCED_CALLS", max_coalesced)
+    started = threading.Event()
+    release = threading.Event()
+    seen = []
+
+    def block(change):
+        started.set()
+        release.wait(WAIT_TIMEOUT_S)
+
+    def record(change):
+        seen.append(f"{change.kind} {change.node}")
+
+    thread = call_thread.CallThread("callbacks")
+    callbacks = {kind: thread.deferring(record, 1) for kind in ("up", "down")}
+    thread.deferring(block, 1)(Change("up", "first"))
+    assert started.wait(WAIT_TIMEOUT_S)
+
+    for kind, node in [("up", "a"), ("down", "a"), ("up", "b"), ("down", "b"), ("down", "a")]:
+        callbacks[kind](Change(kind, node))
+    callbacks["up"](Change("up", "b"))
+    release.set()
+    thread.stop(WAIT_TIMEOUT_S)
+
+    assert seen == expected
+    assert "dropped" in caplog.text
 
 
 @pytest.mark.medium

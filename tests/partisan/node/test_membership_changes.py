@@ -6,7 +6,13 @@ from __future__ import annotations
 import anyio
 import pytest
 
-from heliograph.partisan import ClientServer, DetectionConfig, ProtocolConfig
+from heliograph.partisan import (
+    ChangesDroppedError,
+    ClientServer,
+    DetectionConfig,
+    Limits,
+    ProtocolConfig,
+)
 from heliograph.partisan.faults import Fault, Faults
 from tests.support.cluster import Cluster, assert_join_fails, cluster, wait_until_connected
 from tests.support.virtual_time import virtual_time
@@ -113,3 +119,35 @@ async def test_connected_client_cannot_join_another_client():
         b = await nodes.start("b", join=server)
 
         await assert_join_fails(a, b.name, b.listen_addrs[0])
+
+
+@virtual_time
+async def test_overflowed_change_stream_raises_once_and_continues_with_later_changes():
+    async with Cluster() as nodes:
+        hub = await nodes.start("hub", limits=Limits(events=8))
+        with hub.changes() as changes:
+            for name in ("first", "second", "third"):
+                node = await nodes.start(name, join=hub)
+                await node.leave()
+                await anyio.sleep(1)
+
+            with pytest.raises(ChangesDroppedError, match=r"Limits\.events"):
+                await anext(changes)
+            assert changes.dropped > 8
+            assert member_names(hub) == [hub.name]
+
+            last = await nodes.start("last", join=hub)
+            assert (await anext(changes)).node == last.name
+
+
+@virtual_time
+async def test_change_stream_that_overflowed_before_the_shutdown_raises_before_it_ends():
+    async with Cluster() as nodes:
+        hub = await nodes.start("hub", limits=Limits(events=1))
+        changes = hub.changes()
+        await nodes.start("worker", join=hub)
+        await wait_until_connected(nodes)
+
+    with pytest.raises(ChangesDroppedError):
+        await anext(changes)
+    assert [change async for change in changes] == []

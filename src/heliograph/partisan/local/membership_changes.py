@@ -13,6 +13,8 @@ from typing import Final, Literal, NamedTuple, Self, TypeAlias, cast
 
 import anyio
 
+from heliograph.partisan.errors import ChangesDroppedError
+
 ChangeKind: TypeAlias = Literal[
     "join",
     "leave",
@@ -104,6 +106,10 @@ class Changes:
 
     Iteration stops when the stream is closed or the node shuts down.
 
+    If more than `Limits.events` changes are unread, the next read raises `ChangesDroppedError`
+    once, and discards all of them. `Node.members` then has the current state, and the stream
+    continues with the changes after it.
+
     Attributes:
         dropped: Number of changes dropped because the consumer was too slow.
     """
@@ -111,6 +117,7 @@ class Changes:
     __slots__ = (
         "_capacity",
         "_closed",
+        "_has_overflowed",
         "_items",
         "_on_close",
         "_waiter",
@@ -122,6 +129,7 @@ class Changes:
         self._items: deque[Change] = deque()
         self._capacity = capacity
         self._closed = False
+        self._has_overflowed = False
         self._waiter: anyio.Event | None = None
         self._on_close = on_close
 
@@ -134,6 +142,15 @@ class Changes:
                 raise StopAsyncIteration
             self._waiter = self._waiter or anyio.Event()  # shared by all waiting readers
             await self._waiter.wait()
+        if self._has_overflowed:
+            # The buffered changes are older than the state from which the reader resynchronizes.
+            self._has_overflowed = False
+            self.dropped += len(self._items)
+            self._items.clear()
+            raise ChangesDroppedError(
+                f"dropped membership changes, because more than {self._capacity} were unread"
+                " (Limits.events): get the current state from members(), then continue reading"
+            )
         return self._items.popleft()
 
     def close(self) -> None:
@@ -153,6 +170,7 @@ class Changes:
         if len(self._items) >= self._capacity:
             self._items.popleft()
             self.dropped += 1
+            self._has_overflowed = True
         self._items.append(change)
         self._wake()
 

@@ -19,6 +19,8 @@ from heliograph.partisan.errors import NodeClosedError
 from heliograph.partisan.local.membership_changes import Change, check_callback
 
 _log: Final = logging.getLogger("heliograph.partisan")
+_MAX_COALESCED_CALLS: Final = 100_000
+"""This allows ten callbacks for each node of the largest membership."""
 
 
 class CallThread:
@@ -34,6 +36,9 @@ class CallThread:
         self._thread = threading.Thread(target=self._run_jobs, name=name, daemon=True)
         # Calls wait on this lock rather than in the queue, so a call that times out never runs.
         self._idle = asyncio.Lock()
+        # The calls beyond a full queue, oldest first, by callback and peer.
+        self._coalesced: dict[tuple[object, str], Callable[[], None]] = {}
+        self._coalesced_lock = threading.Lock()
 
     async def call(self, function: Callable[..., Any], *arguments: object) -> Any:
         """Call a function in the current context. Cancellation can't interrupt a running call."""
@@ -60,7 +65,11 @@ class CallThread:
     def deferring(
         self, callback: Callable[[Change], object], capacity: int
     ) -> Callable[[Change], object]:
-        """Return a function that queues a callback's calls, while fewer than `capacity` wait."""
+        """Return a function that queues a callback's calls.
+
+        Once `capacity` calls are queued, only a callback's latest call for each peer is added. A
+        slow application then misses intermediate states, but still learns each peer's final one.
+        """
         check_callback(callback)
 
         def job(change: Change) -> None:
@@ -72,12 +81,29 @@ class CallThread:
                 _log.exception("a callback failed on %r", change)
 
         def defer(change: Change) -> None:
-            if self._jobs.qsize() < capacity:
-                self._submit(partial(contextvars.copy_context().run, job, change))
-            else:
-                _log.warning("dropped %r, because %d callbacks are waiting", change, capacity)
+            call = partial(contextvars.copy_context().run, job, change)
+            with self._coalesced_lock:
+                if not self._coalesced:
+                    if self._jobs.qsize() < capacity:
+                        self._submit(call)
+                        return
+                    self._submit(self._run_coalesced)
+                key = (job, change.node)
+                is_replaced = self._coalesced.pop(key, None) is not None
+                has_capacity = len(self._coalesced) < _MAX_COALESCED_CALLS
+                if has_capacity:
+                    self._coalesced[key] = call
+            if is_replaced or not has_capacity:
+                _log.warning("dropped a callback for %s, because too many are waiting", change.node)
 
         return defer
+
+    def _run_coalesced(self) -> None:
+        with self._coalesced_lock:
+            calls = self._coalesced
+            self._coalesced = {}
+        for call in calls.values():
+            call()
 
     def _submit(self, job: Callable[[], None]) -> None:
         if self._thread.ident is None:
