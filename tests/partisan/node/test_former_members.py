@@ -155,7 +155,7 @@ async def test_raised_limit_applies_to_the_state_file(tmp_path: Path):
 
 @pytest.mark.medium
 @virtual_time
-async def test_full_membership_rejects_the_gossip_of_a_new_node(tmp_path: Path):
+async def test_full_membership_rejects_the_gossip_of_a_node_with_a_higher_limit(tmp_path: Path):
     file = tmp_path / "state"
     file.write_bytes(encode(state_of(tombstones(3))))
     async with Cluster(protocol=replace(FAST_TIMERS, members=5)) as nodes:
@@ -163,7 +163,7 @@ async def test_full_membership_rejects_the_gossip_of_a_new_node(tmp_path: Path):
         steady = await nodes.start("steady", join=hub)
 
         with capture("partisan.protocol.dropped") as dropped:
-            await nodes.start("late", join=hub)
+            await nodes.start("late", join=hub, protocol=FAST_TIMERS)
             await async_wait_until(lambda: len(dropped) > 0)
 
         await wait_until_connected([hub, steady])
