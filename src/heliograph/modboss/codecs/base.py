@@ -29,6 +29,9 @@ Endian: TypeAlias = Literal["big", "little"]
 Compiled: TypeAlias = tuple[str | None, Callable[[Any], Any] | None]
 """A `struct` format code for big-endian registers, and a function to post-process its result."""
 
+Encoder: TypeAlias = Callable[[Any, Mapping[str, Any]], list[Any]]
+"""Converts a value, given the operation's context, to what is written to each of its addresses."""
+
 _ENDIANS: Final = get_args(Endian)
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph.modboss.engine.batches import NO_FENCES, SafeAddresses, plan
 from heliograph.modboss.engine.decoding import Decoder
+from heliograph.modboss.engine.encoding import BulkEncoder, build_bulk_encoder, build_encoder
 from heliograph.modboss.engine.plan_cache import PlanCache
 from heliograph.modboss.errors import (
     DuplicateNamesError,
@@ -22,6 +23,7 @@ from heliograph.modboss.object_types import OBJECT_TYPES, ObjectType
 from heliograph.modboss.schemas.field import Field
 
 if TYPE_CHECKING:
+    from heliograph.modboss.codecs.base import Encoder
     from heliograph.modboss.engine.batches import Batch, Fences
     from heliograph.modboss.engine.operation_events import Prepared
     from heliograph.modboss.engine.operation_options import Gaps
@@ -80,11 +82,16 @@ def read_measurements(attempted: Sequence[Batch], attempts: int) -> dict[str, in
 
 
 class WritePlan:
-    """The batches for writing a list of names."""
+    """The batches and the encoders for writing a list of names."""
 
-    __slots__ = ("batches", "mappings", "names")
+    __slots__ = ("batches", "bulk_encoder", "changes_bits", "encoders", "mappings", "names")
 
-    def __init__(self, mappings: Sequence[Mapping], batches: Sequence[Batch]) -> None:
+    def __init__(
+        self, mappings: Sequence[Mapping], batches: Sequence[Batch], encoders: Sequence[Encoder]
+    ) -> None:
+        self.encoders: Sequence[Encoder] = encoders
+        self.bulk_encoder: BulkEncoder | None = build_bulk_encoder(mappings, batches)
+        self.changes_bits: bool = any(mapping.shares for mapping in mappings)
         self.mappings: tuple[Mapping, ...] = tuple(mappings)
         self.names: tuple[str, ...] = tuple(map(_NAME, mappings))
         self.batches: tuple[Batch, ...] = tuple(batches)
@@ -105,6 +112,7 @@ class Planner:
 
     __slots__ = (
         "_by_identity",
+        "_encoders",
         "_mappings",
         "_read_limits",
         "_safe",
@@ -126,6 +134,7 @@ class Planner:
         self._read_limits = read_limits
         self._write_limits = write_limits
         self._safe: SafeAddresses | None = None
+        self._encoders: dict[Mapping, Encoder] = {}
         self._by_identity: PlanCache[tuple[tuple[str, ...], ReadPlan]] = PlanCache()
         self.reads: PlanCache[ReadPlan] = PlanCache()
         self.writes: PlanCache[WritePlan] = PlanCache()
@@ -201,4 +210,12 @@ class Planner:
                 fenced = all_fences.setdefault(mapping.object_type, [])
                 fenced += (mapping.starting_address, mapping.end_address)
         fences = {object_type: sorted(addresses) for object_type, addresses in all_fences.items()}
-        return WritePlan(mappings, plan(mappings, self._write_limits, "write", fences=fences))
+        batches = plan(mappings, self._write_limits, "write", fences=fences)
+        return WritePlan(mappings, batches, self.list_encoders(mappings))
+
+    def list_encoders(self, mappings: Sequence[Mapping]) -> list[Encoder]:
+        """Return the encoder of each mapping, building it on first use."""
+        for mapping in mappings:
+            if mapping not in self._encoders:
+                self._encoders[mapping] = build_encoder(mapping)
+        return [self._encoders[mapping] for mapping in mappings]

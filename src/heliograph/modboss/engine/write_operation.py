@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Generator, Iterable
 from collections.abc import Mapping as MappingOf
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from heliograph import Error, Ok
 from heliograph.modboss.codecs.bits import BitChange
@@ -32,6 +32,8 @@ if TYPE_CHECKING:
     from heliograph.modboss.schemas.mapping import Mapping
     from heliograph.modboss.schemas.schema import Schema
 
+_ONLY_STRINGS: Final = frozenset({str})
+
 
 def write_steps(
     schema: type[Schema],
@@ -49,45 +51,46 @@ def write_steps(
     mappings = planner.writable(names) if plan is None else plan.mappings
     if options.origin is None:
         _reject_bit_writes(mappings)
-    encoded = {
-        mapping.name: _bit_changes(mapping, value, options.context)
-        if mapping.shares
-        else mapping.encode(value, options.context)
-        for mapping, value in zip(mappings, input_values, strict=True)
-    }
+    context = options.context
+    payloads = None
+    if plan is not None and plan.bulk_encoder is not None and not options.splits_on_refusal:
+        payloads = plan.bulk_encoder(input_values)
+    encoded: dict[str, list[Any]] = {}
+    if payloads is None:
+        encoders = planner.list_encoders(mappings) if plan is None else plan.encoders
+        for mapping, encode, value in zip(mappings, encoders, input_values, strict=True):
+            encoded[mapping.name] = encode(value, context)
 
-    metadata = build_operation_metadata(schema.schema_name, names, options.context, options.origin)
+    metadata = build_operation_metadata(schema.schema_name, names, context, options.origin)
     failure: DeviceError | None = None
     with WRITE(metadata) if has_handlers(WRITE) else NO_HANDLERS as span:
         if plan is None:
             plan = planner.writes.put(names, planner.write_plan(mappings))
         calls = Calls(WRITE_CALLBACK, metadata, options)
-        written: dict[str, None] = {}  # an ordered set of names
-
-        def record_written(batch: Batch, _reply: Any) -> None:
-            written.update(dict.fromkeys(batch.names))
-
+        written: list[Batch] = []
         try:
             if options.splits_on_refusal:
                 refusals = Refusals() if options.refusals is None else options.refusals
                 plan = _plan_around_refusals(refusals, planner, plan)
-                yield from _write_in_parts(refusals, plan, calls, encoded, record_written)
+                yield from _write_in_parts(refusals, plan, calls, encoded, written)
             else:
+                if payloads is None:
+                    payloads = [_build_payload(plan, batch, encoded) for batch in plan.batches]
                 for batch in plan.batches:
+                    payload = payloads[calls.batches]
                     calls.batches += 1
-                    yield from calls.request_with_retries(batch, _build_payload(batch, encoded))
-                    record_written(batch, None)
+                    yield from calls.request_with_retries(batch, payload)
+                    written.append(batch)
         except DeviceError as error:
             failure = error
-            failure.written = tuple([name for name in names if name in written])
-            failure.not_written = tuple([name for name in names if name not in written])
+            written_names = _collect_names(written)
+            failure.written = tuple([name for name in names if name in written_names])
+            failure.not_written = tuple([name for name in names if name not in written_names])
         except BaseException as error:
-            if written:
-                unwritten = [name for name in names if name not in written]
-                annotate(
-                    error,
-                    f"written before: {listed(list(written))}; not written: {listed(unwritten)}",
-                )
+            if written_names := _collect_names(written):
+                unwritten = listed([name for name in names if name not in written_names])
+                note = f"written before: {listed(list(written_names))}; not written: {unwritten}"
+                annotate(error, note)
             raise
         finally:
             if span is not None:  # even if the operation raised
@@ -126,6 +129,8 @@ def encode_steps(
 
 def _to_pairs(values: Any) -> tuple[tuple[Any, ...], tuple[Any, ...]]:
     """Return names and values, in the caller's order."""
+    if type(values) is dict and _ONLY_STRINGS.issuperset(map(type, values)):  # the hot path
+        return tuple(values), tuple(values.values())
     try:
         pairs = list(values.items() if isinstance(values, MappingOf) else values)
         names = [name.name if isinstance(name, Field) else name for name, _ in pairs]
@@ -148,17 +153,14 @@ def _reject_bit_writes(mappings: Iterable[Mapping]) -> None:
         )
 
 
-def _bit_changes(mapping: Mapping, value: Any, context: MappingOf[str, Any]) -> list[BitChange]:
-    """Return which bits of its registers a value sets and clears."""
-    count = mapping.address_count
-    lowest = mapping.put(value, count * [0], context)
-    highest = mapping.put(value, count * [0xFFFF], context)
-    return [BitChange(low, 0xFFFF - high) for low, high in zip(lowest, highest, strict=True)]
+def _collect_names(batches: Iterable[Batch]) -> dict[str, None]:
+    """Return the names of the batches' mappings, as an ordered set."""
+    return dict.fromkeys(name for batch in batches for name in batch.names)
 
 
-def _build_payload(batch: Batch, encoded: MappingOf[str, list[Any]]) -> Any:
+def _build_payload(plan: WritePlan, batch: Batch, encoded: MappingOf[str, list[Any]]) -> Any:
     """Return a batch's payload: a bare value, a list of values, or a list of bit changes."""
-    if any(mapping.shares for mapping in batch.mappings):
+    if plan.changes_bits and any(mapping.shares for mapping in batch.mappings):
         changes = batch.address_count * [BitChange(0, 0)]
         for mapping in batch.mappings:
             begin = mapping.starting_address - batch.starting_address
@@ -188,14 +190,18 @@ def _write_in_parts(
     plan: WritePlan,
     calls: Calls,
     encoded: MappingOf[str, list[Any]],
-    on_response: Any,
+    written: list[Batch],
 ) -> Generator[Effect, Any]:
-    """Write the batches, splitting those that the device rejects.
+    """Write the batches, splitting those that the device rejects, and add the rest to `written`.
 
     The first remaining rejection is raised after everything else has been written.
     """
     splitter = Splitter(
-        calls, "write", lambda batch: _build_payload(batch, encoded), on_response, refusals
+        calls,
+        "write",
+        lambda batch: _build_payload(plan, batch, encoded),
+        lambda batch, _reply: written.append(batch),
+        refusals,
     )
     yield from splitter.run(plan.batches)
     if splitter.refused:

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-import struct
+from array import array
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -31,8 +31,8 @@ def check_values(
     else:
         words = [address, *values]
     try:
-        struct.pack(f">{len(words)}H", *words)
-    except struct.error:
+        array("H", words)  # the same check as `struct`'s, and faster
+    except OverflowError, TypeError:
         raise ValueError(
             f"{endpoint}, device {device_id}, function {function} at address {address}: addresses "
             f"and register values must be integers from 0 to 65535, got {words}"
