@@ -39,6 +39,7 @@ class Options:
         "debug",
         "decode",
         "gaps",
+        "is_plain",
         "judge",
         "omits_undecodable",
         "origin",
@@ -77,6 +78,10 @@ class Options:
         )
         self.origin: Origin | None = origin
         self.judge: ImpossibleValueFilter | None = judge
+        self.is_plain: bool = decode and not (
+            debug or self.splits_on_refusal or self.omits_undecodable or judge
+        )
+        """Whether a read returns every value as its codec decodes it."""
 
     def _check_refusals(self) -> None:
         """Reject a `refusals` option that has the wrong type or would never be used."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Generator, Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from heliograph import EMPTY, Error, Ok
 from heliograph.modboss.engine.attempts import (
@@ -48,6 +48,8 @@ if TYPE_CHECKING:
     from heliograph.modboss.engine.operation_options import Gaps, Options
     from heliograph.modboss.schemas.schema import Schema
 
+_NOT_REQUESTED: Final = object()
+
 
 def read_steps(
     schema: type[Schema], names: str | Field[Any] | Iterable[str | Field[Any]], options: Options
@@ -56,10 +58,6 @@ def read_steps(
     planner = schema._plans or planner_of(schema)
     key, single = _plan_key(names)
     plan = _cached_plan(planner, key, options.gaps)
-    # Validate the names before emitting any event.
-    mappings = planner.readable(key) if plan is None else plan.mappings
-    mapping_names = tuple([mapping.name for mapping in mappings]) if plan is None else plan.names
-
     # Build events only if a handler is attached when the read starts.
     emits_events = (
         READ.start.handlers
@@ -69,6 +67,23 @@ def read_steps(
         or READ_CALLBACK.stop.handlers
         or READ_CALLBACK.exception.handlers
     )
+    first_reply: Any = _NOT_REQUESTED
+    is_plain = options.is_plain and not (emits_events or schema._ignored)
+    if is_plain and plan is not None and len(plan.requests) == 1:
+        # This is a hot path. Such a read needs no state, unless its request fails.
+        [request] = plan.requests
+        first_reply = yield request
+        _, _, count = request
+        if type(first_reply) is list and len(first_reply) == count:
+            values = plan.decoder.decoded((first_reply,), options.context)
+            if single:
+                return values[0]
+            pairs: Any = zip(plan.names, values, strict=True)
+            return Reading(pairs, {}, {}, {})
+
+    # Validate the names before emitting any event.
+    mappings = planner.readable(key) if plan is None else plan.mappings
+    mapping_names = tuple([mapping.name for mapping in mappings]) if plan is None else plan.names
     state = _ReadState(schema, planner, mapping_names, options)
     failure: DeviceError | DecodeError | None = None
     value: Any = None
@@ -81,7 +96,7 @@ def read_steps(
                 if options.splits_on_refusal:
                     replies = yield from state.request_in_parts(key)
                 else:
-                    replies = yield from state.request(emits_events)
+                    replies = yield from state.request(emits_events, first_reply)
             except DeviceError as error:
                 failure = error
             else:
@@ -106,10 +121,10 @@ def read_steps(
 
 def _plan_key(names: Any) -> tuple[str | tuple[Any, ...], bool]:
     """Return the plan cache key for the names, and whether the result is a single bare value."""
-    if isinstance(names, tuple):
-        return names, False
     if isinstance(names, str):
         return names, names != "all"
+    if isinstance(names, tuple):
+        return names, False
     if isinstance(names, Field):
         return names.name, True
     try:
@@ -198,11 +213,14 @@ class _ReadState:
 
     # -- Requests ---------------------------------------------------------------------------------
 
-    def request(self, emits_events: object) -> Generator[Effect, Any, list[list[Any]]]:
+    def request(
+        self, emits_events: object, first_reply: Any
+    ) -> Generator[Effect, Any, list[list[Any]]]:
         """Perform the plan's requests and return the responses.
 
         This is a hot path, so the first attempt at each batch is made here, with precomputed
-        metadata. Only a failure is handed to `Calls`.
+        metadata. Only a failure is handed to `Calls`. If the plan's only request has already been
+        made, `first_reply` is its outcome.
         """
         plan, options = self.plan, self._options
         prepared = None
@@ -229,8 +247,10 @@ class _ReadState:
                         )
                     elif READ_CALLBACK.stop.handlers:
                         call.fill(measurements, {"result": Ok(reply)})
-            else:
+            elif first_reply is _NOT_REQUESTED:
                 reply = yield request
+            else:
+                reply = first_reply
             if type(reply) is Raised:
                 calls = self._ensure_calls()
                 calls.batches += 1
