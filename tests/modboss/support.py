@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fake clients, a raw stream server, and helpers for polling on virtual time.
+"""Fake clients, a raw stream server, and helpers for polling and for interrupting calls.
 
 For a device with scripted responses, see `tests.support.modbus`.
 """
@@ -7,11 +7,16 @@ For a device with scripted responses, see `tests.support.modbus`.
 from __future__ import annotations
 
 import asyncio
+import itertools
 import ssl
+import sys
+import threading
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+import traceback
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager, suppress
 from pathlib import Path
+from types import FrameType
 from typing import Any
 
 from heliograph.modboss import DeviceError, Polling, Update
@@ -141,3 +146,33 @@ async def collect_updates(polling: Polling) -> AsyncIterator[list[Update]]:
     yield updates
     task.cancel()
     await asyncio.gather(task, return_exceptions=True)
+
+
+@contextmanager
+def interrupted_at(point: int, handler: Callable[[], object]) -> Iterator[threading.Event]:
+    """Call `handler` at one of the block's points at which Python runs signal handlers.
+
+    These are the start of each Python function and the return from each C function, counted from
+    0. The yielded event is set if the block has that many.
+    """
+    was_interrupted = threading.Event()
+    points = itertools.count()
+
+    def profile(frame: FrameType, event: str, _: object) -> None:
+        if event not in {"call", "c_return"} or not _is_inside_heliograph(frame):
+            return
+        if next(points) == point:
+            was_interrupted.set()
+            handler()
+
+    previous = sys.getprofile()
+    sys.setprofile(profile)
+    try:
+        yield was_interrupted
+    finally:
+        sys.setprofile(previous)
+
+
+def _is_inside_heliograph(frame: FrameType) -> bool:
+    modules = (caller.f_globals.get("__name__", "") for caller, _ in traceback.walk_stack(frame))
+    return any(module.startswith("heliograph.") for module in modules)

@@ -468,28 +468,6 @@ def test_async_device_cannot_use_the_link_of_a_sync_device(server: VirtualServer
             asyncio.run(read())
 
 
-def test_interrupted_caller_leaves_link_usable(
-    server: VirtualServer, virtual: VirtualDevice, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    from concurrent.futures import Future
-
-    with Device(Thermostat, server.transport) as device:
-        device.read("setpoint")
-        virtual.inject(Silence(), times=1)
-
-        def interrupted(self: Any, timeout: Any = None) -> Any:
-            virtual.wait_for_requests(2)
-            raise KeyboardInterrupt
-
-        with monkeypatch.context() as patch:
-            patch.setattr(Future, "result", interrupted)
-            with pytest.raises(KeyboardInterrupt):
-                device.read("setpoint")
-        # The next request waits for the abandoned one, so make that one fail.
-        server.drop_connections()
-        assert device.read("setpoint") == 21
-
-
 FORKING = """
 import os, sys
 from heliograph.modboss import Device, Schema, transport_from_url

@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from dataclasses import astuple
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -35,7 +37,7 @@ def test_frames_match_those_of_pymodbus(
     encoded = ours.encode(unit, transaction_id, pdu)
 
     assert encoded == encode_frame(framing, unit, transaction_id, pdu)
-    assert decode_frame(framing, encoded) == (len(encoded), *expected)
+    assert decode_frame(framing, encoded) == (len(encoded), *astuple(expected))
     assert ours.decode(encoded, (0, 0)) == (len(encoded), expected)
     noisy = NOISE[framing] + encoded + b"\x00"
     assert ours.decode(noisy, (unit, pdu[0] & 0x7F)) == (len(noisy) - 1, expected)

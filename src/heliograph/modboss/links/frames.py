@@ -12,7 +12,8 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, Protocol
 
 from heliograph.modboss.links import function_codes as fc
 
@@ -30,7 +31,8 @@ _WRITE_RESPONSE_BYTES: Final = {
 }
 
 
-class Frame(NamedTuple):
+@dataclass(slots=True)  # a named tuple takes longer to create
+class Frame:
     """A decoded frame. Serial frames have no transaction ID and use 0."""
 
     unit: int

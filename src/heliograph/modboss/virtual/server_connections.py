@@ -296,7 +296,8 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         faults: Mapping[type[Fault], Fault] | None = None,
     ) -> None:
         faults = faults or {}
-        unit, transaction_id, _ = request
+        unit = request.unit
+        transaction_id = request.transaction_id
         if isinstance(wrong_unit := faults.get(WrongUnit), WrongUnit):
             unit = (unit + 1) % 248 if wrong_unit.unit is None else wrong_unit.unit
         if isinstance(wrong_transaction := faults.get(WrongTransaction), WrongTransaction):
