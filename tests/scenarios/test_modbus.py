@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Minimized Modbus scenarios, each of which has found a defect."""
+"""Minimized Modbus scenarios, each of which has found a defect, and a few generated ones."""
+
+import random
 
 import pytest
 
-from tests.scenarios import modbus
+from tests.scenarios import modbus, modbus_blocking
 from tests.scenarios.scenario import Scenario, Step
 
 SCENARIOS = {
@@ -143,3 +145,9 @@ SCENARIOS = {
 @pytest.mark.parametrize("name", SCENARIOS)
 def test_scenario_violates_no_invariant(name):
     assert modbus.run(SCENARIOS[name]) == {}
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("seed", range(10))
+def test_generated_scenario_for_synchronous_devices_violates_no_invariant(seed):
+    assert modbus_blocking.run(modbus_blocking.generate(random.Random(seed))) == {}
