@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Measure Modbus reads whose telemetry is exported, and what head sampling saves.
+"""Measure asynchronous Modbus reads whose telemetry is exported, and what head sampling saves.
 
 The rows marked "exported" encode the spans and metrics and send them to a receiver on the loopback
 interface, on both sides. The sampling rows compare the CPU time that telemetry adds to a read, in
@@ -55,13 +55,13 @@ def rows(effort: Effort) -> Iterator[Row]:
             theirs = then_flush(clients.repeated(by_hand.read), sdk.flush)
             name = "raw pymodbus with hand-written OpenTelemetry, exported"
             case = Case(
-                "read 1 mapping with configure(), exported",
+                "async read 1 mapping with configure(), exported",
                 then_flush(read, flush),
                 [Baseline(name, theirs, 1.0)],
                 times=READS_PER_ROUND,
             )
             yield from measure(case, effort)
-        name = "CPU time that configure() adds to a read at 1% sampling"
+        name = "CPU time that configure() adds to an async read at 1% sampling"
         yield _sampling_row(name, read, _discarding, effort)
         yield _sampling_row(f"{name}, exported", read, partial(configured, endpoint), effort)
 

@@ -22,10 +22,11 @@ __all__ = ["serving"]
 # Each register holds its own address. Responses replace register 0 with a request counter, so that
 # every poll sees a change.
 REGISTERS = b"".join(address.to_bytes(2, "big") for address in range(0x1000))
+WRITE_FUNCTIONS = (6, 16)
 
 
 class Device(asyncio.Protocol):
-    """Responds to every request as a register read (function code 3 or 4), without validation."""
+    """Confirms register writes, and treats any other request as a read, without validation."""
 
     def __init__(self) -> None:
         self._transport: asyncio.Transport | None = None
@@ -37,6 +38,9 @@ class Device(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         assert self._transport is not None
+        if data[7] in WRITE_FUNCTIONS:
+            self._transport.write(data[:4] + b"\0\6" + data[6:12])
+            return
         self._request_count += 1
         start, count = int.from_bytes(data[8:10], "big"), int.from_bytes(data[10:12], "big")
         values = REGISTERS[2 * start : 2 * (start + count)]

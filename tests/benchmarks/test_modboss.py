@@ -13,27 +13,36 @@ pytestmark = pytest.mark.slow
 
 
 THRESHOLDS = {
-    ("read 1 mapping", "raw pymodbus", 1.30),
-    ("read 50 mappings", "raw pymodbus", 1.30),
-    ("read 1 mapping", "pymodbus with decoding", None),
-    ("read 50 mappings", "pymodbus with decoding", None),
-    ("read 1 mapping with configure()", "raw pymodbus", 2.40),
-    ("read 50 mappings with configure()", "raw pymodbus", 2.40),
-    ("CPU time that configure() adds to a read at 1% sampling", "the same without sampling", 0.65),
+    ("sync read 1 mapping: CPU time", "pymodbus with decoding", 1.0),
+    ("sync read 50 mappings: CPU time", "pymodbus with decoding", 0.5),
+    ("sync write 1 mapping: CPU time", "pymodbus with encoding", 1.5),
+    ("sync write 50 mappings: CPU time", "pymodbus with encoding", 1.0),
+    ("sync read 1 mapping with configure()", "raw pymodbus with hand-written OpenTelemetry", 1.0),
+    ("async read 1 mapping", "raw pymodbus", 1.30),
+    ("async read 50 mappings", "raw pymodbus", 1.30),
+    ("async read 1 mapping", "pymodbus with decoding", None),
+    ("async read 50 mappings", "pymodbus with decoding", None),
+    ("async read 1 mapping with configure()", "raw pymodbus", 2.40),
+    ("async read 50 mappings with configure()", "raw pymodbus", 2.40),
     (
-        "CPU time that configure() adds to a read at 1% sampling, exported",
+        "CPU time that configure() adds to an async read at 1% sampling",
         "the same without sampling",
         0.65,
     ),
-    ("read 1 mapping, VirtualDevice server", "raw pymodbus", 1.30),
-    ("read 1 mapping, uvloop", "raw pymodbus", 1.30),
-    ("read 50 mappings, uvloop", "raw pymodbus", 1.30),
+    (
+        "CPU time that configure() adds to an async read at 1% sampling, exported",
+        "the same without sampling",
+        0.65,
+    ),
+    ("async read 1 mapping, VirtualDevice server", "raw pymodbus", 1.30),
+    ("async read 1 mapping, uvloop", "raw pymodbus", 1.30),
+    ("async read 50 mappings, uvloop", "raw pymodbus", 1.30),
     (
         "read 200 scattered mappings: number of requests",
         "raw pymodbus, one request per mapping",
         0.05,
     ),
-    ("read 200 scattered mappings: total time", "raw pymodbus, one request per mapping", 0.1),
+    ("async read 200 scattered mappings: total time", "raw pymodbus, one request per mapping", 0.1),
 }
 
 
