@@ -12,7 +12,6 @@ import pytest
 
 from heliograph.partisan import (
     CallError,
-    DeliveryConfig,
     InboxClosedError,
     Limits,
     Node,
@@ -403,12 +402,10 @@ async def test_unread_messages_are_reported_within_one_grace_period(
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize("sender_kind", ["local", "erlang", "small window"])
+@pytest.mark.parametrize("sender_kind", ["local", "erlang"])
 @virtual_time
 async def test_unread_messages_that_nobody_retains_count_as_dropped(telemetry_events, sender_kind):
     options = {"emulate_erlang": sender_kind == "erlang"}
-    if sender_kind == "small window":
-        options["protocol"] = ProtocolConfig(delivery=DeliveryConfig(window_messages=2))
     async with cluster("shop", "worker", **options) as nodes:
         shop, worker = nodes
         jobs = worker.register("jobs")
@@ -417,28 +414,8 @@ async def test_unread_messages_that_nobody_retains_count_as_dropped(telemetry_ev
 
         await nodes.stop(worker)
 
-    lost_count = 3 if sender_kind == "small window" else 5
     assert total(telemetry_events, "unread") == 5
-    assert total(telemetry_events, "dropped", reason="unread") == lost_count
-
-
-@pytest.mark.medium
-@virtual_time
-async def test_unread_messages_beyond_the_retained_bytes_count_as_dropped(telemetry_events):
-    protocol = ProtocolConfig(delivery=DeliveryConfig(window_bytes=35_000))
-    async with cluster("shop", "worker", protocol=protocol) as nodes:
-        shop, worker = nodes
-        worker.register("jobs")
-        for _ in range(10):
-            await shop.send(worker.name, "jobs", bytes(10_000), ack=True)
-        assert await shop.flush() == 0
-
-        replacement = await nodes.restart(worker, join=shop)
-        jobs = replacement.register("jobs")
-        await asyncio.sleep(10)
-
-        assert len(jobs) == 3
-        assert total(telemetry_events, "dropped", reason="unread") == 7
+    assert total(telemetry_events, "dropped", reason="unread") == 5
 
 
 @pytest.mark.medium

@@ -46,6 +46,8 @@ class Services(NamedTuple):
     """Callbacks through which the driver passes messages and effects to the application layer."""
 
     inboxes: dict[str, Inbox]
+    recent_inboxes: Callable[[], list[Inbox]]
+    """Returns the open inboxes, and those that were closed recently."""
     deliver: Callable[[str | None, Term, Term], Arrival | None]
     """Called with the sender, destination and message, unless the fast path for inboxes applies."""
     on_control: Callable[[Link], None]
@@ -54,3 +56,5 @@ class Services(NamedTuple):
     """Called with each effect that is a notification rather than an I/O command."""
     on_disconnect: Callable[[str], None]
     """Called with a peer's name when it has no incoming connection left."""
+    on_hangup: Callable[[Link], None]
+    """Called with an established outgoing link just before the protocol closes it."""
