@@ -7,6 +7,7 @@ are readings of the virtual clock, which are all distinct, so they also order th
 
 from __future__ import annotations
 
+import itertools
 import math
 import time
 from collections import Counter, defaultdict
@@ -14,7 +15,17 @@ from dataclasses import dataclass, field
 
 from tests.scenarios.cluster_causality import CausalOracle
 from tests.scenarios.cluster_events import EventLog
-from tests.scenarios.cluster_nodes import RETAIN_S, TOPIC, Incarnation
+from tests.scenarios.cluster_flushes import FlushOracle
+from tests.scenarios.cluster_nodes import (
+    MAX_CAUSAL_WAIT_S,
+    RETAIN_S,
+    TOPIC,
+    Incarnation,
+    may_force_early,
+)
+
+MAX_RECEIPT_DELAY_S = 1
+"""How long after it was read a message may still be redelivered to a restarted receiver."""
 
 
 @dataclass(eq=False, repr=False)
@@ -33,11 +44,12 @@ class Message:
     """When `send` returned. A message whose send was canceled may or may not arrive."""
     rejected: bool = False
     reported: bool = False
-    arrived: list[Incarnation] = field(default_factory=list)
-    """The receivers whose inbox it has entered."""
+    arrived: dict[Incarnation, float] = field(default_factory=dict)
+    """The receivers whose inbox it has entered, and when."""
     received: list[Incarnation] = field(default_factory=list)
     """The receivers that have it in an inbox, or hold it back for its causal predecessors."""
-    read_by: list[Incarnation] = field(default_factory=list)
+    read_by: dict[Incarnation, float] = field(default_factory=dict)
+    """The receivers that have read it, and when."""
 
     def __repr__(self):
         return f"message {self.number} from {self.sender} to {self.to or 'all'}.{self.inbox}"
@@ -51,6 +63,8 @@ class DeliveryOracle:
     def __init__(self, check, settings):
         self.messages = []
         self.logs = defaultdict(lambda: EventLog(check))
+        """By incarnation."""
+        self.flushes = defaultdict(lambda: FlushOracle(check))
         """By incarnation."""
         self.causality = CausalOracle(check)
         self.departed_until = defaultdict(float)
@@ -89,7 +103,8 @@ class DeliveryOracle:
 
     def on_arrival(self, receiver, message):
         def may_skip(predecessor):
-            was_forced = self.logs[receiver].forced_at > predecessor.sent_at
+            min_wait_s = 0 if may_force_early(self._settings) else MAX_CAUSAL_WAIT_S
+            was_forced = self.logs[receiver].forced_at > predecessor.sent_at + min_wait_s
             spans_restart = predecessor.sent_at < receiver.started_at
             return (
                 was_forced
@@ -101,19 +116,25 @@ class DeliveryOracle:
         self._check(not message.rejected, "rejected-but-delivered", message)
         self._check(receiver not in message.arrived, "duplicate", message)
         self._check(message.ack or not message.to or not message.arrived, "duplicate", message)
+        if message.ack:
+            self._check_redelivery(message)
         if message.causal:
             self.causality.on_arrival(receiver, message, may_skip)
         message.received.append(receiver)
-        message.arrived.append(receiver)
+        message.arrived[receiver] = time.monotonic()
+
+    def _check_redelivery(self, message):
+        """Check that a restart only repeats the messages that were unread or had just been read."""
+        for reader, read_at in message.read_by.items():
+            was_reported = reader.calm_since < read_at < reader.stopped_at - MAX_RECEIPT_DELAY_S
+            self._check(not was_reported, "read-message-replayed", message)
 
     def on_read(self, receiver, inbox, message):
         is_addressee = message.to in {None, receiver.name} and message.inbox == inbox
         self._check(is_addressee, "misdelivered", message)
-        message.read_by.append(receiver)
-        # Without acknowledgments, the order only holds while all connections are open.
-        log = self.logs[message.sender]
-        was_channel_up = log.channel_up_at[message.to, message.channel] < message.sent_at
-        is_ordered = message.ack or (was_channel_up and not log.closed_at[message.to])
+        message.read_by[receiver] = time.monotonic()
+        # Without acknowledgments, the order only holds until a connection breaks.
+        is_ordered = message.ack or not self.logs[message.sender].closed_at[message.to]
         if message.partition_key and not message.reported and is_ordered:
             mode = (message.ack, message.channel, message.partition_key, message.causal)
             lane = (message.sender, receiver, inbox, mode)
@@ -125,6 +146,8 @@ class DeliveryOracle:
         """Check that a node that reports a message as dropped was entitled to give up on it."""
         message.reported = True
         self._matched_drops[node] += 1
+        if node is message.sender and message.ack:
+            self.flushes[node].on_drop()
         if node is message.sender and not node.stopped and not self._spans_departure(message):
             outage = time.monotonic() - self.logs[node].lost_at[message.to]
             has_expired = "manager" in self._settings and outage > RETAIN_S - 0.5
@@ -204,6 +227,38 @@ class DeliveryOracle:
             if not message.sender.stopped and set(incarnations).isdisjoint(message.read_by)
         ]
 
+    def repeated_in_restarts(self, name):
+        """Return the broadcasts that a node has read although its predecessor read or sent them."""
+        incarnations = [node for node in self.logs if node.name == name]
+        return [
+            message
+            for previous, node in itertools.pairwise(incarnations)
+            if not previous.host.crashed and previous not in self.stopped_during_split
+            for message in self.messages
+            if message.to is None and node in message.read_by
+            if previous in message.read_by or previous is message.sender
+            if not self._follows_unread(message, previous, node)
+            if not self._was_read_after_leaving(message, previous)
+        ]
+
+    def _was_read_after_leaving(self, message, node):
+        """Return whether a node read a broadcast that its `leave()` could not have waited for."""
+        if not node.has_left or node not in message.read_by:
+            return False
+        leave, _exit = node.shutdowns[-2:]
+        is_late = message.arrived[node] > leave.started_at
+        return is_late or message.read_by[node] > leave.drains_until
+
+    def _follows_unread(self, message, previous, replacement):
+        """Return whether a broadcast was read out of order, after the point of resumption."""
+        return any(
+            earlier.to is None
+            and earlier.sender is message.sender is not previous
+            and previous not in earlier.read_by
+            and replacement in earlier.read_by
+            for earlier in self.messages[: message.number]
+        )
+
     def _may_vouch_for(self, sender, receiver):
         """Return whether a peer that lost a sender may tell a new node not to wait for it."""
         return "manager" in self._settings or any(
@@ -224,14 +279,8 @@ class DeliveryOracle:
         if not message.received or not message.received[-1].stopped:
             return False
         # The receiver stopped without reading it, so it depends on the sender's copy.
-        lane_total = sum(
-            other.ack
-            and (other.sender, other.to, other.channel) == (sender, message.to, message.channel)
-            for other in self.messages
-        )
-        may_be_evicted = lane_total > self._settings.get("window_messages", math.inf)
         was_up_at_exit = self.logs[sender].lost_at[message.to] > sender.stopped_at
-        return may_be_evicted or was_up_at_exit or self._spans_departure(message)
+        return was_up_at_exit or self._spans_departure(message)
 
     def _may_lose_unacknowledged(self, message):
         if message.received:

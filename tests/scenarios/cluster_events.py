@@ -8,7 +8,7 @@ from collections import Counter, defaultdict
 from tests.scenarios.cluster_nodes import short_name
 
 TOTALS = ("queue.delivered", "queue.retransmitted")
-BACKLOGS = ("queue.", "inbox.", "connection.paused")
+BACKLOGS = ("queue.", "inbox.depth", "inbox.idle", "connection.paused")
 
 
 class EventLog:
@@ -16,8 +16,6 @@ class EventLog:
         started_at = time.monotonic()
         self.closed_at = defaultdict(float)
         """When a connection last closed, by peer, and by peer, side and channel."""
-        self.channel_up_at = defaultdict(lambda: math.inf)
-        """When a channel last got all of its connections, by peer and channel."""
         self.lost_at = defaultdict(lambda: started_at)
         """Since when each peer has been down or not a neighbor, or infinity while it is up."""
         self.forced_at = 0
@@ -46,9 +44,7 @@ class EventLog:
             case "membership.peer.up" | "membership.neighbor.up":
                 self.lost_at[short_name(metadata["name"])] = math.inf
             case "membership.peer.channel.up":
-                peer = short_name(metadata["peer"])
-                self.lost_at[peer] = math.inf
-                self.channel_up_at[peer, metadata["channel"]] = time.monotonic()
+                self.lost_at[short_name(metadata["peer"])] = math.inf
             case "message.forced":
                 self.forced_at = time.monotonic()
             case "message.unread":

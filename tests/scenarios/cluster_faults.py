@@ -19,6 +19,7 @@ from tests.scenarios.cluster_nodes import (
     MAX_BACKOFF_S,
     MAX_DETECTION_S,
     Incarnation,
+    Pause,
     full_name,
 )
 from tests.scenarios.simulation import Simulation, pause
@@ -26,6 +27,12 @@ from tests.support.faulty_network import FaultyNetwork
 
 RECOVERY_S = 3 * MAX_BACKOFF_S
 """The time to reconnect in both directions, and to retransmit."""
+DOCUMENTED_ERRORS = (
+    partisan.NoReplyError,
+    partisan.NotConnectedError,
+    partisan.UnknownNodeError,
+    partisan.NodeClosedError,
+)
 
 
 class FaultyCluster(Simulation, ABC):
@@ -48,7 +55,11 @@ class FaultyCluster(Simulation, ABC):
         self.ports = itertools.count(5000)
         self.busy = {}
         """The tasks of the nodes that restart, rejoin, reopen an inbox or are being replaced."""
-        self.disturbed_until = dict.fromkeys(["network", "nodes", "consumers"], 0)
+        self.disturbed_until = dict.fromkeys(["network", "connections", "nodes", "consumers"], 0)
+        """A fault that breaks connections also disturbs the network, which may merely be slow."""
+        self.network_fault_count = 0
+        self.cuts = {}
+        """Until when two nodes can't connect to each other, by their names in either order."""
         self.has_removed_node = False
         self.split_until = {}
         """By node: until when its last `remove` or `leave` step split the cluster."""
@@ -58,6 +69,10 @@ class FaultyCluster(Simulation, ABC):
     @abstractmethod
     def on_read(self, receiver, inbox, body, idle_since):
         """Check a message that a consumer has read."""
+
+    @abstractmethod
+    def on_call_start(self, callee, token):
+        """Check a call or request that the application has started to serve."""
 
     async def run_step(self, action, options):
         parameters = inspect.signature(getattr(self, f"do_{action}")).parameters
@@ -86,14 +101,17 @@ class FaultyCluster(Simulation, ABC):
             times.append(self.disturbed_until["consumers"])
         return max(times)
 
-    def disturb_network(self, seconds):
+    def disturb_network(self, seconds, *, breaks_connections=False):
+        self.network_fault_count += 1
+        if breaks_connections:
+            self.disturb("connections", seconds + RECOVERY_S)
         # HyParView replaces a lost neighbor at its own pace, so only a join is sure to restore it.
         is_permanent = self.settings.get("manager") == "HyParView"
         self.disturb("network", math.inf if is_permanent else seconds + RECOVERY_S)
 
-    async def do_pause(self, node="b", inbox="jobs", seconds=3, after=0):
+    async def do_pause(self, node="b", inbox="jobs", seconds=3, after=0, *, batch=False):
         self.disturb("consumers", seconds + RECOVERY_S)
-        self.nodes[node].pause(inbox, seconds, after)
+        self.nodes[node].pause(inbox, Pause(time.monotonic() + seconds, after, batch))
 
     async def do_stall(self, seconds=0.5):
         self.disturb_network(seconds)
@@ -110,7 +128,18 @@ class FaultyCluster(Simulation, ABC):
 
     async def do_reset(self, node="b", peer="a", dialed_by=None, only=None, end=None):
         """Reset connections between two nodes. If `end` is given, the other end isn't notified."""
-        self.disturb_network(MAX_DETECTION_S if end else 0)
+        self.disturb_network(MAX_DETECTION_S if end else 0, breaks_connections=True)
+        self.reset_connections(node, peer, dialed_by, only, end)
+
+    async def do_cut(self, node="a", peer="b", seconds=3):
+        """Disconnect two nodes, which both notice, and keep them from reconnecting."""
+        self.disturb_network(seconds, breaks_connections=True)
+        self.reset_connections(node, peer)
+        for path in [(node, peer), (peer, node)]:
+            self.network.stall(*path, seconds)
+            self.cuts[path] = time.monotonic() + seconds
+
+    def reset_connections(self, node, peer, dialed_by=None, only=None, end=None):
         clients = []
         if dialed_by != "peer":
             clients += self.network.connections(node, peer)
@@ -195,12 +224,19 @@ class FaultyCluster(Simulation, ABC):
         await self.disrupt(node, replace, blocking=blocking)
 
     async def terminate(self, incarnation, how):
+        if len(self.busy) == 1:
+            incarnation.calm_since = max(
+                self.disturbed_until["network"],
+                self.disturbed_until["nodes"],
+                self.disturbed_until["consumers"] if self.may_block_channels else 0,
+            )
         if how == "leave":
             await incarnation.leave(None)
+            incarnation.has_left = True
         elif how in {"kill", "power"}:
             self.network.crash(incarnation.host, silently=how == "power")
         if how == "power":
-            self.disturb_network(MAX_DETECTION_S)
+            self.disturb_network(MAX_DETECTION_S, breaks_connections=True)
         await incarnation.stop(drain=how in {"drain", "leave"})
 
     async def expel(self, name, remover):
@@ -250,7 +286,7 @@ class FaultyCluster(Simulation, ABC):
     # -- Membership -------------------------------------------------------------------------------
 
     async def start_node(self, name, port):
-        self.nodes[name] = Incarnation(name, port, self.settings, self.on_read)
+        self.nodes[name] = Incarnation(name, port, self.settings, self)
         await self.nodes[name].start()
 
     async def join_all(self, name):

@@ -6,6 +6,7 @@ scenario therefore mixes one workload with few kinds of fault (swarm testing), r
 choice of options, and mostly involves the same two nodes. Small limits replace long runs.
 """
 
+from tests.scenarios.cluster_nodes import SUFFICIENT_HELD
 from tests.scenarios.scenario import Scenario, Step, draw_options
 
 # There are only a few delays, so that steps often coincide with timers and with each other.
@@ -21,11 +22,21 @@ WORKLOADS = {
     "calls": ["call", "restart", "call", "monitor"],
     "shutdowns": ["call", "restart", "call", "send", "call", "leave", "call"],
     "drains": ["pause", "send", "call", "broadcast", "restart", "call", "broadcast"],
+    "retention": ["pause", "send", "send", "restart"],
+    "joins": ["restart", "send", "send"],
+    "departures": ["pause", "send", "leave", "flush", "send", "remove", "flush"],
+    "cancellations": ["delay", "call", "pause", "call", "call"],
+    "subscriptions": ["broadcast", "pause", "broadcast", "restart", "broadcast"],
+    "relays": ["cut", "broadcast", "broadcast"],
+    "causal rejoins": ["delay", "chain", "leave", "send"],
     "monitors": ["monitor", "reset", "monitor"],
     "mixed": ["pause", "send", "chain", "broadcast", "call", "monitor", "send", "flush"],
 }
 OVERLAYS = ["HyParView", "Static"]
-FAULTS = [*["restart", "reset"] * 3, "delay", "partition", "reopen", "leave", "remove", "stall"]
+FAULTS = [
+    *["restart", "reset"] * 3,
+    *["delay", "partition", "cut", "reopen", "leave", "remove", "stall"],
+]
 OPTIONS = {
     "send": {
         "count": [3, 3, 10, 10, 40],
@@ -38,10 +49,22 @@ OPTIONS = {
     },
     "chain": {"channel": ["data"], "partition_key": [2], "inbox": ["logs"]},
     "broadcast": {"count": [3, 20], "size": [20_000], "bursts": [3]},
-    "call": {"count": [3, 12], "takes": [0.5, 8], "channel": ["data"], "request": [True]},
+    "call": {
+        "count": [3, 12],
+        "takes": [0.5, 8],
+        "channel": ["data"],
+        "request": [True],
+        "returns_none": [True],
+        "cancel_after": [0.01, 0.5],
+    },
     "monitor": {"inbox": ["logs", None]},
     "flush": {"timeout": [0.5]},
-    "pause": {"inbox": ["logs", "news"], "seconds": [0.5, 8], "after": [1, 5, 15]},
+    "pause": {
+        "inbox": ["logs", "news"],
+        "seconds": [0.5, 8],
+        "after": [1, 5, 15],
+        "batch": [True],
+    },
     "reopen": {"inbox": ["logs"], "seconds": [0, 5]},
     "restart": {
         "how": ["kill", "kill", "power", "leave", "drain"],
@@ -60,6 +83,7 @@ OPTIONS = {
     "reset": {"only": range(4), "dialed_by": ["node", "peer"], "end": ["client", "server"]},
     "delay": {"seconds": [0.3, 3, 12]},
     "partition": {"seconds": [0.3, 3, 12]},
+    "cut": {"seconds": [1, 8]},
     "stall": {"seconds": [2]},
 }
 """The values of each action's options, other than their defaults."""
@@ -71,18 +95,65 @@ FAVORED_OPTIONS = {
     "restart": {"wait": [0.1], "blocking": [True, "start"]},
 }
 """Options that make steps interact, and are therefore drawn more often."""
-DRAIN_OPTIONS = {
-    "broadcast": {"count": [10], "bursts": [3]},
-    "call": {"takes": [0.5, 2, 4], "request": [True]},
-    "pause": {"inbox": ["jobs", "news"]},
-    "restart": {"how": ["drain", "drain", "exit", "leave"], "blocking": [False]},
+WORKLOAD_OPTIONS = {
+    # A node is busy while it shuts down.
+    "shutdowns": {"call": {"takes": [0.5, 2, 4]}},
+    "drains": {
+        "broadcast": {"count": [10], "bursts": [3]},
+        "call": {"takes": [0.5, 2, 4], "request": [True]},
+        "pause": {"inbox": ["jobs", "news"]},
+        "restart": {"how": ["drain", "drain", "exit", "leave"], "blocking": [False]},
+    },
+    # One inbox has a backlog beyond the send window, while the other may be read.
+    "retention": {
+        "pause": {"inbox": ["jobs"], "seconds": [3, 8]},
+        "send": {"count": [10, 20], "inbox": ["jobs", "logs"], "bursts": [1]},
+        "restart": {"how": ["kill", "kill", "exit"], "wait": [0.5, 2, 2]},
+    },
+    # A node sends while its channel's connections open one after another.
+    "joins": {
+        "restart": {"blocking": [True], "seconds": [0]},
+        "send": {"channel": ["data"], "partition_key": [1, 2]},
+    },
+    "departures": {
+        "pause": {"inbox": ["jobs"], "seconds": [3]},
+        "leave": {"timeout": [0.5], "wait": [0.1]},
+        "remove": {"timeout": [0.5], "wait": [0.1]},
+    },
+    # Callers give up while their work is held up in the network or in an inbox.
+    "cancellations": {
+        "delay": {"seconds": [1, 3]},
+        "pause": {"inbox": ["jobs"], "batch": [True]},
+        "call": {
+            "timeout": [0.5, 0.5, 5],
+            "cancel_after": [None, 0.1],
+            "request": [True, True, False],
+            "takes": [0],
+        },
+    },
+    "subscriptions": {
+        "broadcast": {"count": [3, 20]},
+        "pause": {"inbox": ["news"]},
+        "restart": {"how": ["exit", "drain", "leave"], "wait": [0.1, 1]},
+    },
+    "relays": {"broadcast": {"size": [0], "wait": [0.05, 0.1]}},
+    # `b` leaves and rejoins while `c` holds its message back for a predecessor.
+    "causal rejoins": {
+        "delay": {"peer": ["c"], "seconds": [3]},
+        "chain": {"path": ["abc"], "wait": [0]},
+        "leave": {"blocking": [True], "seconds": [0], "wait": [0]},
+        "send": {"node": ["b"], "peer": ["c"], "wait": [0, 0.1]},
+    },
 }
-"""Options that keep a node busy while it shuts down."""
-ACTIONS_WITH_PEER = {"send", "call", "monitor", "remove", "reset", "delay"}
+"""The options that a workload's steps usually have."""
+NODE_COUNTS = {"causal": [2, 2, 3, 3, 3, 4], "causal rejoins": [3], "mixed": [2, 3], "relays": [3]}
+ACTIONS_WITH_PEER = {"send", "call", "monitor", "remove", "reset", "delay", "cut"}
 RARE_SEND_OPTIONS = {"timeout": [0.5], "cancel_after": DELAYS_S, "ack": [False], "causal": ["chat"]}
 
 
 def generate(rng):
+    if rng.random() < 0.01:  # it costs as much as ten others
+        return generate_causal_burst(rng)
     workload = rng.choice(list(WORKLOADS))
     settings = generate_settings(rng, workload)
     names = "abcd"[: settings["nodes"]]
@@ -94,7 +165,7 @@ def generate(rng):
     for action in actions:
         options = generate_options(rng, workload, action, habits[action], variety)
         if action == "chain":
-            options["path"] = "".join(rng.sample(names, len(names)))
+            options.setdefault("path", "".join(rng.sample(names, len(names))))
         elif action != "stall" and rng.random() < spread:
             options["node"], peer = rng.sample(names, 2)
             if action in ACTIONS_WITH_PEER:
@@ -114,6 +185,20 @@ def generate(rng):
         steps = add_replacements(rng, steps, names)
         settings.pop("incoming_streams", None)
     return Scenario(*steps, **settings)
+
+
+def generate_causal_burst(rng):
+    """Return a scenario in which more messages await one predecessor than `c` may hold back."""
+    options = draw_options(rng, 0.3, channel=["data"], inbox=["logs"])
+    settings = draw_options(rng, 0.3, manager=OVERLAYS, latency=[0.002], capacity=[20])
+    return Scenario(
+        Step("delay", peer="c", seconds=3),
+        Step("chain", path="abc"),
+        Step("send", node="b", peer="c", causal="chat", count=SUFFICIENT_HELD + 20, **options),
+        nodes=3,
+        held=SUFFICIENT_HELD,
+        **settings,
+    )
 
 
 def add_replacements(rng, steps, names):
@@ -145,10 +230,7 @@ def generate_options(rng, workload, action, habits, variety):
     if action == "reset":  # a complete reset cleans up more than a partial one
         options |= draw_options(rng, 0.8, dialed_by=["node", "peer"])
         options |= draw_options(rng, 0.3, only=OPTIONS["reset"]["only"])
-    if workload == "shutdowns" and action == "call":
-        options |= draw_options(rng, 0.8, takes=[0.5, 2, 4])
-    if workload == "drains":
-        options |= draw_options(rng, 0.8, **DRAIN_OPTIONS.get(action, {}))
+    options |= draw_options(rng, 0.8, **WORKLOAD_OPTIONS.get(workload, {}).get(action, {}))
     if action == "send":
         options |= generate_send_mode(rng, workload)
         if options.get("bursts") == 15:  # keeps the scenario cheap
@@ -158,6 +240,12 @@ def generate_options(rng, workload, action, habits, variety):
 
 def generate_send_mode(rng, workload):
     match workload:
+        case "retention":
+            return {}
+        case "joins":
+            return {"ack": False, "count": 1, "bursts": 30, "interval": 0.004}
+        case "causal rejoins":
+            return {"causal": "chat"}
         case "causal":
             return (
                 {"causal": "chat"}
@@ -178,7 +266,7 @@ def generate_send_mode(rng, workload):
 
 def generate_settings(rng, workload):
     # The cost of a scenario grows with its connections, and most defects only need two nodes.
-    sizes = {"causal": [2, 2, 3, 3, 3, 4], "mixed": [2, 3]}.get(workload, [2, 2, 2, 2, 2, 3])
+    sizes = NODE_COUNTS.get(workload, [2, 2, 2, 2, 2, 3])
     settings = {"nodes": rng.choice(sizes), "seed": rng.randrange(100)}
     settings |= draw_options(rng, 0.7, capacity=[1, 2, 4, 20])
     settings |= draw_options(
@@ -194,7 +282,7 @@ def generate_settings(rng, workload):
     )
     if workload == "overlay outages":
         settings["manager"] = rng.choice(OVERLAYS)
-    return settings | draw_options(
+    settings |= draw_options(
         rng,
         0.1,
         window_messages=[8, 64],
@@ -203,4 +291,15 @@ def generate_settings(rng, workload):
         detection=[True],
         secret=["sixteen bytes or more"],
         trace=[True],
+        displace=[True],
     )
+    match workload:
+        case "retention":
+            settings |= rng.choice([{"window_messages": 4}, {"window_bytes": 1000}])
+            settings["capacity"] = rng.choice([20, 1000, 1000])
+        case "joins":
+            settings["latency"] = 0.03
+        case "relays":
+            for name in ("manager", "capacity", "unsent"):
+                settings.pop(name, None)
+    return settings

@@ -5,7 +5,7 @@ import asyncio
 import math
 import time
 from collections import defaultdict
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from random import Random
 
@@ -20,6 +20,8 @@ TOPIC = "news"
 MAX_BACKOFF_S = 1
 RETAIN_S = 8
 MAX_CAUSAL_WAIT_S = 8
+SUFFICIENT_HELD = 1024
+"""A `CausalConfig.held` that one `ack=True` sender can't exceed, because it is paused earlier."""
 MAX_DETECTION_S = 11
 """The time after which heartbeats have detected a dead connection."""
 
@@ -36,10 +38,16 @@ def select(settings, *names):
     return {name: settings[name] for name in names if name in settings}
 
 
+def may_force_early(settings):
+    """Return whether the number of waiting causal messages may force their delivery."""
+    return settings.get("held", math.inf) < SUFFICIENT_HELD
+
+
 def create_node(name, port, settings, rng):
     delivery = partisan.DeliveryConfig.in_seconds(
         retransmit_limit=MAX_BACKOFF_S,
-        **select(settings, "window_messages", "retransmit_burst", "incoming_streams"),
+        **select(settings, "window_messages", "window_bytes"),
+        **select(settings, "retransmit_burst", "incoming_streams"),
     )
     protocol = partisan.ProtocolConfig.in_seconds(
         idle_timeout=5,
@@ -76,13 +84,23 @@ class Shutdown:
     ended_at: float = math.inf
 
 
+@dataclass
+class Pause:
+    until: float = 0
+    remaining_reads: int = 0
+    """How many messages the consumer reads before it blocks."""
+    ends_with_batch: bool = False
+    """Whether the consumer then reads as many messages as `len(inbox)` promises."""
+
+
 class Incarnation:
     """One run of a node.
 
-    It calls `on_read(incarnation, inbox, body, idle_since)` for each message that it reads.
+    It reports the messages that it reads, and the calls and requests that it starts, to `observer`,
+    which is a `FaultyCluster`.
     """
 
-    def __init__(self, name, port, settings, on_read):
+    def __init__(self, name, port, settings, observer):
         self.name = name
         self.port = port
         self.host = Host(name)
@@ -98,16 +116,23 @@ class Incarnation:
         """When the application received each request, by its token."""
         self.is_draining = False
         """Whether it has begun to exit with its consumers still running."""
+        self.has_left = False
+        """Whether its exit has followed a `leave()`."""
         self.shutdowns = []
         """Its calls of `leave()`, and its exit."""
+        self.calm_since = math.inf
+        """Once it has stopped: since when no fault had kept it from reporting what it read."""
+        self.last_read_at = defaultdict(float)
+        """By inbox."""
         self.poller = Poller()
         self.node.poll_with(self.poller)
         self.inboxes = {}
         self._settings = settings
-        self._on_read = on_read
+        self._observer = observer
         self._consumers = {}
         self._responders = []
-        self._pauses = defaultdict(lambda: (0, 0))
+        self._pauses = defaultdict(Pause)
+        self._full_until = defaultdict(float)
         self._stop_requested = asyncio.Event()
 
     def __repr__(self):
@@ -159,13 +184,14 @@ class Incarnation:
         yield
         shutdown.ended_at = time.monotonic()
 
-    async def _echo(self, seconds, token):
+    async def _echo(self, seconds, token, result):
         self.calls_started_at[token] = time.monotonic()
-        return await asyncio.sleep(seconds, token)
+        self._observer.on_call_start(self, token)
+        return await asyncio.sleep(seconds, result)
 
     async def _respond(self, request):
-        seconds, token = request.message
-        request.reply(await asyncio.sleep(seconds, token))
+        seconds, _, result = request.message
+        request.reply(await asyncio.sleep(seconds, result))
 
     async def _run(self, started):
         for name in (*INBOXES, TOPIC):
@@ -184,25 +210,52 @@ class Incarnation:
         self.host.run(self.inboxes[name].close)
         await self._consumers[name]
 
-    def pause(self, inbox, seconds, after):
-        """Make a consumer skip `after` messages, and block on the next until `seconds` from now."""
-        self._pauses[inbox] = (time.monotonic() + seconds, after)
+    def pause(self, inbox, pause):
+        self._pauses[inbox] = pause
+
+    def last_full_at(self, name):
+        """Return the last time at which an inbox had a reason to make its senders wait."""
+        inbox = self.inboxes[name]
+        if inbox.overflow != "wait":
+            return 0
+        return math.inf if len(inbox) >= inbox.capacity else self._full_until[name]
 
     async def _consume(self, inbox):
         idle_since = time.monotonic()
         async for item in inbox:
-            if isinstance(item, partisan.Request):
-                _, token = item.message
-                self.requests_started_at[token] = time.monotonic()
-                self._responders.append(self.host.run(asyncio.create_task, self._respond(item)))
-            else:
-                self._on_read(self, inbox.name, item, idle_since)
+            self._process(inbox, item, idle_since)
             delay = self._settings.get("work", 0)
-            paused_until, remaining = self._pauses[inbox.name]
-            if remaining:
-                self._pauses[inbox.name] = (paused_until, remaining - 1)
+            pause = self._pauses[inbox.name]
+            if pause.remaining_reads:
+                pause.remaining_reads -= 1
             else:
-                delay = max(delay, paused_until - time.monotonic())
+                delay = max(delay, pause.until - time.monotonic())
             if delay:
                 await asyncio.sleep(delay)
+                if pause.ends_with_batch:
+                    self._read_batch(inbox)
             idle_since = time.monotonic()
+
+    def _read_batch(self, inbox):
+        try:
+            while length := len(inbox):
+                for _ in range(length):
+                    self._process(inbox, inbox.receive_nowait(), time.monotonic())
+        except partisan.InboxEmpty, partisan.InboxClosedError:
+            self._observer.check(False, "inbox-length-wrong", f"{length} is too high")
+        with suppress(partisan.InboxEmpty, partisan.InboxClosedError):
+            inbox.receive_nowait()
+            self._observer.check(False, "inbox-length-wrong", "0 is too low")
+
+    def _process(self, inbox, item, idle_since):
+        now = time.monotonic()
+        self.last_read_at[inbox.name] = now
+        if len(inbox) + 1 >= inbox.capacity:
+            self._full_until[inbox.name] = now
+        if isinstance(item, partisan.Request):
+            _, token, _ = item.message
+            self.requests_started_at[token] = now
+            self._observer.on_call_start(self, token)
+            self._responders.append(self.host.run(asyncio.create_task, self._respond(item)))
+        else:
+            self._observer.on_read(self, inbox.name, item, idle_since)
