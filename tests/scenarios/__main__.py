@@ -28,6 +28,7 @@ DEFAULT_COUNTS = {
     "gateway": 500,
     "gateway_line": 300,
     "cluster": 3000,
+    "cluster_blocking": 300,
 }
 """The harnesses, and the number of scenarios that each runs by default."""
 

@@ -13,6 +13,7 @@ import pytest
     # The larger sets are split so that the test workers can share them.
     [("modbus", first_seed, 250) for first_seed in range(0, 1000, 250)]
     + [("cluster", first_seed, 125) for first_seed in range(0, 500, 125)]
+    + [("cluster_blocking", 0, 100)]
     + [("gateway", 0, 90), ("modbus_line", 0, 60), ("gateway_line", 0, 30)],
 )
 def test_generated_scenarios_violate_no_invariant(harness, first_seed, count, pytestconfig):
