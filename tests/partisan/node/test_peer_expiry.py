@@ -19,6 +19,7 @@ from heliograph.partisan import (
     ProtocolConfig,
     UnknownNodeError,
 )
+from heliograph.partisan.faults import Fault, Faults
 from heliograph.poller import Poller
 from heliograph.testing import capture
 from tests.partisan.node.support import series
@@ -69,7 +70,9 @@ def test_every_metric_with_a_peer_expires():
 
 @virtual_time
 async def test_departed_peer_keeps_its_final_values_and_then_has_no_series(aggregate):
-    async with cluster("a", "b", "c", **DEFAULTS) as nodes:
+    # A node only has a tree for a sender whose broadcast it has had to relay.
+    faults = Faults([Fault("drop", frames="messages", between=(["b@127.0.0.1"], ["c@127.0.0.1"]))])
+    async with cluster("a", "b", "c", faults=faults, **DEFAULTS) as nodes:
         a, b, c = nodes
         await b.broadcast("news", 1)
         await use_every_service(a, b)
