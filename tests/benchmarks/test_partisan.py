@@ -10,7 +10,7 @@ import sys
 import pytest
 
 from benchmarks.harness import Effort
-from benchmarks.partisan import blocking, codec, recovery
+from benchmarks.partisan import blocking, blocking_calls, codec, recovery
 from tests.benchmarks.support import run_module
 from tests.support.processes import REPOSITORY
 
@@ -56,6 +56,14 @@ def test_blocking_inbox_is_measured() -> None:
 
     assert row.is_measured
     assert row.threshold is None
+
+
+def test_blocking_calls_are_compared_with_both_baselines() -> None:
+    rows = list(blocking_calls.rows(Effort(rounds=1, share=0.005)))
+
+    assert all(row.ratio > 0 for row in rows)
+    assert len({row.baseline for row in rows}) == 2
+    assert len(rows) == 2 * len({row.case for row in rows})
 
 
 @pytest.mark.slow
