@@ -47,8 +47,8 @@ def builtin_span_factory(
 ) -> SpanFactory:
     """Return a span factory for the built-in pipeline.
 
-    While `demand` has no receiver, only a request or message gets a span, which records nothing.
-    It still owns the fields that are bound in it, and has IDs for logs and outgoing headers.
+    While `demand` has no receiver, only an operation that involves another process gets a span. It
+    records nothing, but has IDs for logs and outgoing headers, and may own bound fields.
     """
     open_span = operation.open
     take = operation.at_start.take
@@ -64,6 +64,7 @@ def builtin_span_factory(
     samples_children = not follows_local_parent(sampler)
     sampler_needs_attributes = not ignores_attributes(sampler)
     is_entry_kind = is_request(kind, None)
+    is_internal = kind is SpanKind.INTERNAL
 
     def create_span(
         previous: Context,
@@ -73,7 +74,7 @@ def builtin_span_factory(
         twin: SpanContext | None,
     ) -> ContextSpan | None:
         is_received = demand is None or demand.has_receiver()
-        if not (is_received or is_entry_kind or _has_remote_span(previous)):
+        if not is_received and is_internal and not _has_remote_span(previous):
             return None
         enclosing = previous.get(CURRENT_SPAN)
         parent: SpanIds | SpanContext | None
