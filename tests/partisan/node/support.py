@@ -83,6 +83,13 @@ def make_orphan_message(receiver: Node, number: int) -> Any:
     return Causal(Atom("talk"), name, Atom("sink"), order, clock, number).term()
 
 
+async def send_envelope(sender: Node, receiver: Node, envelope: Any) -> None:
+    """Send a forged envelope to the inbox `sink`, which `Node.send` would reject."""
+    await sender._sender.send(
+        receiver.name, "sink", envelope, None, None, ack=False, is_request=True
+    )
+
+
 def encode_frame(*elements: object) -> bytes:
     """Return the frame of a tuple with these elements."""
     return build_frame(encode(elements))

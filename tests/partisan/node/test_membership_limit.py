@@ -68,3 +68,18 @@ async def test_discovery_warns_once_about_a_full_membership(caplog):
         await anyio.sleep(5)
 
     assert caplog.text.count("ProtocolConfig.members") == 1
+
+
+@pytest.mark.parametrize("own_limit", [1, 2])
+@virtual_time
+async def test_node_stays_alone_after_it_finds_a_membership_full(own_limit):
+    async with Cluster(protocol=TWO_MEMBERS) as nodes:
+        hub = await start_full_hub(nodes)
+        job = await nodes.start("job", protocol=replace(FAST_TIMERS, members=own_limit))
+
+        with pytest.raises(JoinError, match="full"):
+            await job.join(hub.name, hub.listen_addrs)
+        await anyio.sleep(1)
+
+        assert [member.name for member in job.members()] == [job.name]
+        assert job.connections() == []
