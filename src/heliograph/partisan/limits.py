@@ -110,8 +110,9 @@ class Limits:
             failed attempts to reach a peer, the timeout grows to at most four times this value.
         unsent: Send buffer size per connection, in bytes. Senders wait while it is full.
         inbox: Default capacity of an inbox, in messages.
-        events: Capacity of each `Node.changes` stream. On overflow, the oldest changes are dropped
-            and counted. A blocking node queues as many callbacks, and logs those that it drops.
+        events: Capacity of each `Node.changes` stream, which raises `ChangesDroppedError` after an
+            overflow. A blocking node queues as many callbacks, and beyond that only each callback's
+            latest call for each peer.
         closing: Graceful shutdown timeout of `Node.leave` and of the node's exit: seconds for
             running calls and requests to finish, for the application to read its inboxes, and for
             peers to read and acknowledge pending messages.

@@ -23,8 +23,7 @@ from heliograph.partisan import (
     NotConnectedError,
 )
 from heliograph.partisan.services import cancellations
-from tests.support.cluster import FAST_TIMERS, Cluster, cluster, make_node
-from tests.support.fault_proxy import FaultProxy
+from tests.support.cluster import FAST_TIMERS, cluster, make_node
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import virtual_time
 
@@ -184,17 +183,13 @@ async def test_unread_request_of_a_crashed_node_is_skipped():
 @virtual_time
 async def test_call_is_skipped_if_it_arrives_with_its_cancellation(channel, telemetry_events):
     applied = []
-    async with FaultProxy() as proxy, Cluster() as nodes:
-        plant = await nodes.start("plant", **proxy.node_options)
-        office = await nodes.start("office")
-        await office.sync_join(plant.name, plant.listen_addrs)
+    async with cluster("office", "plant") as (office, plant):
         plant.serve("boiler", "set", applied.append)
-        proxy.blackhole()
-        with pytest.raises(NoReplyError):
-            await office.call(plant.name, "boiler", "set", [90], channel=channel, timeout=0.5)
-        await asyncio.sleep(0.1)
+        call = asyncio.create_task(office.call(plant.name, "boiler", "set", [90], channel=channel))
+        await asyncio.sleep(0)  # sends the call
 
-        proxy.heal()
+        call.cancel()
+        await asyncio.wait([call])
         await office.call(plant.name, "boiler", "set", [21], channel=channel)
 
         assert applied == [21]
