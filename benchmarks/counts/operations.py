@@ -43,6 +43,8 @@ fields:
 events:
   shop.visited: {brief: A visit, metadata: [method], log: false}
   shop.paid: {brief: A payment, measurements: [amount], metadata: [method], log: false}
+spans:
+  shop.checkout: {brief: A checkout, metadata: [method]}
 metrics:
   shop.visits: {brief: Visits, instrument: counter, event: shop.visited, tags: [method]}
   shop.amount:
@@ -51,6 +53,13 @@ metrics:
     event: shop.paid
     measurement: amount
     buckets: [100, 1000, 10000]
+    tags: [method]
+  shop.checkout.duration:
+    brief: Duration of a checkout
+    instrument: histogram
+    event: shop.checkout
+    measurement: duration
+    unit: s
     tags: [method]
 """
 
@@ -261,17 +270,47 @@ async def failing_spans() -> None:
     await count("failing catalog span, configure()", read, flush)
 
 
-async def metric_events() -> None:
+def import_metrics_module() -> dict[str, Any]:
+    """Return the names in the typed module of `METRICS_CATALOG`."""
     from heliograph.catalog import load_text
     from heliograph.catalog.outputs import python
 
     module: dict[str, Any] = {}
     exec(python.render(load_text(METRICS_CATALOG)), module)
+    return module
+
+
+async def metric_events() -> None:
+    module = import_metrics_module()
     visited, paid = module["VISITED"], module["PAID"]
     configure()
     assert visited.handlers, "the bridge didn't find the catalog"
     await count("counter, by calling the handle", lambda: visited(method="card"))
     await count("histogram, by calling the handle", lambda: paid(amount=1250, method="card"))
+
+
+async def without_collector() -> None:
+    import numpy as np
+
+    from heliograph import otel
+
+    module = import_metrics_module()
+    checkout = module["CHECKOUT"]
+    paid = module["PAID"]
+    amount = np.int64(1250)
+    otel.configure("none", undeclared="export")
+
+    def time_block() -> None:
+        with checkout(method="card"):
+            pass
+
+    def time_undeclared_block() -> None:
+        with heliograph.span("probe.order", {"items": 1}):
+            pass
+
+    await count('timed block, configure("none")', time_block)
+    await count('timed block without a catalog, configure("none")', time_undeclared_block)
+    await count("histogram of a NumPy value", lambda: paid(amount=amount, method="card"))
 
 
 async def with_instrument() -> None:
@@ -338,6 +377,7 @@ GROUPS = {
     "failures": failing_spans,
     "instrument": with_instrument,
     "metrics": metric_events,
+    "no-collector": without_collector,
     "no-handlers": without_handlers,
     "sdk": with_sdk,
 }

@@ -7,8 +7,9 @@ prometheus_client looks up its labels in every call, or once in advance, which i
 child. The scrapes call each library's WSGI application with the headers that Prometheus sends.
 prometheus_client's `_created` series are disabled, because heliograph has none.
 
-The timed block is a span with a duration histogram. By default, it also records the span for
-tracing, which prometheus_client doesn't. With `signals=["metrics"]`, both do the same work.
+The timed block is a span with a duration histogram. Under `configure("none")`, nothing receives the
+span, so both sides do the same work. With `"traces"` in `signals`, heliograph also records the span
+for tracing, which prometheus_client doesn't.
 """
 
 from __future__ import annotations
@@ -21,6 +22,7 @@ from http import HTTPMethod
 from itertools import repeat
 from typing import Any
 
+import numpy as np
 import prometheus_client
 
 from benchmarks.harness import Baseline, Case, Effort, Row, Side, measure
@@ -31,7 +33,7 @@ from heliograph.catalog.outputs import python
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 
 TITLE = "Metrics"
-DISTRIBUTIONS = ("prometheus_client",)
+DISTRIBUTIONS = ("prometheus_client", "numpy")
 
 THREADS = 8
 SCRAPED_SERIES = 1000
@@ -130,6 +132,7 @@ def rows(effort: Effort) -> Iterator[Row]:
     count = repeated(lambda: called(route="orders", method="GET"))
     count_with_labels = repeated(lambda: calls.labels("orders", "GET").inc())
     get = HTTPMethod.GET
+    scalar = np.float64(0.07)
     cases = [
         Case(
             "increment a counter",
@@ -179,6 +182,22 @@ def rows(effort: Effort) -> Iterator[Row]:
             times=5000,
         ),
         Case(
+            "record a NumPy value in a histogram",
+            repeated(lambda: waited(value=scalar, route="orders", method="GET")),
+            [
+                Baseline(
+                    WITH_LABELS, repeated(lambda: wait.labels("orders", "GET").observe(scalar)), 1.2
+                )
+            ],
+            times=5000,
+        ),
+        Case(
+            "set a gauge to a NumPy value",
+            repeated(lambda: lagged(value=scalar, route="orders", method="GET")),
+            [Baseline(WITH_LABELS, repeated(lambda: lag.labels("orders", "GET").set(scalar)), 1.2)],
+            times=5000,
+        ),
+        Case(
             f"increment a counter in {THREADS} threads",
             in_threads(count),
             [Baseline(WITH_LABELS, in_threads(count_with_labels), 1.5)],
@@ -213,7 +232,8 @@ def timed_block_rows(job: Span[Any, Any], effort: Effort) -> Iterator[Row]:
                 pass
 
     setups: list[tuple[str, dict[str, Any], float | None]] = [
-        ("time a block", {}, None),
+        ("time a block", {}, 1.0),
+        ("time a block and record its span", {"signals": ["traces", "metrics"]}, None),
         ('time a block, `signals=["metrics"]`', {"signals": ["metrics"]}, 1.1),
     ]
     for name, options, goal in setups:
