@@ -29,7 +29,8 @@ _BURST = 200
 _PAYLOAD = bytes(500)
 _MAX_COST_RATIO = 4.0
 _SETTLING_S = 1.5
-"""Longer than Plumtree's lazy tick."""
+"""How long the gossip of the joins may continue."""
+_POLL_INTERVAL_S = 0.05
 _ROUNDS_DIVISOR = 10
 """A round takes several seconds, so the number of rounds is divided by this."""
 _TIMEOUT_S = 120
@@ -55,12 +56,11 @@ async def _compare(effort: Effort) -> list[Row]:
         for sender in nodes[: max(1, effort.rounds // _ROUNDS_DIVISOR)]:
             receivers = [node for node in nodes if node is not sender]
             send = partial(_send_to_each, sender, receivers)
-            sends.append(await _measure(send, [inboxes[node] for node in receivers], effort))
+            sends.append(await _measure(send, {node: inboxes[node] for node in receivers}, effort))
             broadcast = partial(sender.broadcast, "prices", _PAYLOAD)
+            subscribers = {node: subscriptions[node] for node in receivers}
             for costs in bursts.values():
-                costs.append(
-                    await _measure(broadcast, [subscriptions[node] for node in receivers], effort)
-                )
+                costs.append(await _measure(broadcast, subscribers, effort))
     return [
         compared(
             f"CPU time per delivery of a broadcast among {size} nodes, {burst} burst",
@@ -79,7 +79,7 @@ async def _send_to_each(sender: Node, receivers: list[Node]) -> None:
 
 
 async def _measure(
-    publish: Callable[[], Awaitable[None]], inboxes: list[Inbox], effort: Effort
+    publish: Callable[[], Awaitable[None]], inboxes: dict[Node, Inbox], effort: Effort
 ) -> float:
     """Publish and receive one burst. Return nanoseconds of CPU time per delivery."""
     count = effort.times(_BURST)
@@ -87,8 +87,9 @@ async def _measure(
     async with asyncio.timeout(_TIMEOUT_S):
         for _ in range(count):
             await publish()
-        for inbox in inboxes:
+        for inbox in inboxes.values():
             for _ in range(count):
                 await inbox.receive()
-    await asyncio.sleep(_SETTLING_S * effort.share)
+        while any(node._core.trees.plumtree.outstanding for node in inboxes):  # noqa: ASYNC110 - there is no event to wait for
+            await asyncio.sleep(_POLL_INTERVAL_S)
     return (time.process_time_ns() - started_at) / (count * len(inboxes))
