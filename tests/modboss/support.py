@@ -7,6 +7,7 @@ For a device with scripted responses, see `tests.support.modbus`.
 from __future__ import annotations
 
 import asyncio
+import gc
 import itertools
 import ssl
 import sys
@@ -166,11 +167,24 @@ def interrupted_at(point: int, handler: Callable[[], object]) -> Iterator[thread
             handler()
 
     previous = sys.getprofile()
-    sys.setprofile(profile)
+    with paused_gc():
+        sys.setprofile(profile)
+        try:
+            yield was_interrupted
+        finally:
+            sys.setprofile(previous)
+
+
+@contextmanager
+def paused_gc() -> Iterator[None]:
+    """Keep the garbage collector from running finalizers, which can't propagate an interrupt."""
+    was_enabled = gc.isenabled()
+    gc.disable()
     try:
-        yield was_interrupted
+        yield
     finally:
-        sys.setprofile(previous)
+        if was_enabled:
+            gc.enable()
 
 
 def _is_inside_heliograph(frame: FrameType) -> bool:
