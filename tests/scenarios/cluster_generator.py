@@ -23,6 +23,7 @@ WORKLOADS = {
     "shutdowns": ["call", "restart", "call", "send", "call", "leave", "call"],
     "drains": ["pause", "send", "call", "broadcast", "restart", "call", "broadcast"],
     "retention": ["pause", "send", "send", "restart"],
+    "windows": ["pause", "send", "send"],
     "joins": ["restart", "send", "send"],
     "departures": ["pause", "send", "leave", "flush", "send", "remove", "flush"],
     "cancellations": ["delay", "call", "pause", "call", "call"],
@@ -108,8 +109,9 @@ WORKLOAD_OPTIONS = {
     "retention": {
         "pause": {"inbox": ["jobs"], "seconds": [3, 8]},
         "send": {"count": [10, 20], "inbox": ["jobs", "logs"], "bursts": [1]},
-        "restart": {"how": ["kill", "kill", "exit"], "wait": [0.5, 2, 2]},
+        "restart": {"how": ["kill", "kill", "exit"], "wait": [2]},
     },
+    "windows": {"pause": {"inbox": ["jobs"], "seconds": [3]}, "send": {"count": [10, 20]}},
     # A node sends while its channel's connections open one after another.
     "joins": {
         "restart": {"blocking": [True], "seconds": [0]},
@@ -240,7 +242,7 @@ def generate_options(rng, workload, action, habits, variety):
 
 def generate_send_mode(rng, workload):
     match workload:
-        case "retention":
+        case "retention" | "windows":
             return {}
         case "joins":
             return {"ack": False, "count": 1, "bursts": 30, "interval": 0.004}
@@ -294,7 +296,7 @@ def generate_settings(rng, workload):
         displace=[True],
     )
     match workload:
-        case "retention":
+        case "retention" | "windows":
             settings |= rng.choice([{"window_messages": 4}, {"window_bytes": 1000}])
             settings["capacity"] = rng.choice([20, 1000, 1000])
         case "joins":

@@ -215,7 +215,9 @@ class Incarnation:
 
     def last_full_at(self, name):
         """Return the last time at which an inbox had a reason to make its senders wait."""
-        inbox = self.inboxes[name]
+        inbox = self.inboxes.get(name)
+        if inbox is None:  # the node is about to start
+            return math.inf
         if inbox.overflow != "wait":
             return 0
         return math.inf if len(inbox) >= inbox.capacity else self._full_until[name]
