@@ -179,18 +179,20 @@ async def test_unread_request_of_a_crashed_node_is_skipped():
         assert (len(jobs), jobs.skipped) == (0, 1)
 
 
-@pytest.mark.parametrize("channel", [None, "data"])
 @virtual_time
-async def test_call_is_skipped_if_it_arrives_with_its_cancellation(channel, telemetry_events):
+async def test_call_is_skipped_if_it_arrives_with_its_cancellation(telemetry_events):
     applied = []
     async with cluster("office", "plant") as (office, plant):
         plant.serve("boiler", "set", applied.append)
-        call = asyncio.create_task(office.call(plant.name, "boiler", "set", [90], channel=channel))
-        await asyncio.sleep(0)  # sends the call
+        ticks = plant.register("ticks", capacity=1)
+        await office.send(plant.name, "ticks", "pauses it", channel="data", partition_key=0)
+        await asyncio.sleep(1)
+        with pytest.raises(NoReplyError):
+            await office.call(plant.name, "boiler", "set", [90], channel="data", timeout=1)
+        await asyncio.sleep(1)
 
-        call.cancel()
-        await asyncio.wait([call])
-        await office.call(plant.name, "boiler", "set", [21], channel=channel)
+        await ticks.receive()
+        await office.call(plant.name, "boiler", "set", [21], channel="data")
 
         assert applied == [21]
         assert skipped_count(telemetry_events) == 1
@@ -257,18 +259,18 @@ def test_call_that_waits_for_the_call_thread_is_skipped_once_it_is_canceled(tele
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows can't suspend a process by a signal")
 @pytest.mark.parametrize("manager", [FullMesh, HyParView])
 @pytest.mark.parametrize("kind", ["call", "request"])
-def test_resumed_node_skips_the_work_of_a_caller_that_declared_it_down(kind, manager):
-    def set_temperature(value):
+def test_resumed_node_skips_the_work_that_timed_out_or_found_it_down(kind, manager):
+    def set_temperature(value, timeout=WAIT_TIMEOUT_S):
         if kind == "call":
-            office.call("plant@127.0.0.1", "boiler", "set", [value])
+            office.call("plant@127.0.0.1", "boiler", "set", [value], timeout=timeout)
         else:
-            office.request("plant@127.0.0.1", "boiler", value)
+            office.request("plant@127.0.0.1", "boiler", value, timeout=timeout)
 
     command = [sys.executable, "-c", PLANT, manager.__name__]
     protocol = replace(FAST_TIMERS, ping_attempts=15)
     with (
         Popen(command, stdin=PIPE, stdout=PIPE, text=True) as plant,
-        make_node("office", manager=manager(), protocol=protocol) as office,
+        make_node("office", manager=manager(), protocol=protocol, channels=[]) as office,
     ):
         try:
             address = plant.stdout.readline().strip()
@@ -276,6 +278,8 @@ def test_resumed_node_skips_the_work_of_a_caller_that_declared_it_down(kind, man
             set_temperature(20)
             plant.send_signal(signal.SIGSTOP)
             os.waitpid(plant.pid, os.WUNTRACED)
+            with pytest.raises((NoReplyError, NotConnectedError)):
+                set_temperature(80, timeout=0.1)
             with pytest.raises(NotConnectedError):
                 set_temperature(90)
             plant.send_signal(signal.SIGCONT)
