@@ -88,6 +88,22 @@ def test_send_returns_while_the_event_loop_is_busy(receiver, inbox, ack):
 
 
 @pytest.mark.medium
+def test_broadcast_returns_while_the_event_loop_is_busy_and_survives_an_exit(receiver):
+    news = receiver.subscribe("news")
+    with connected_sender(receiver) as sender:
+        with busy_event_loop(sender):
+            message = ["original"]
+            sender.broadcast("news", message)
+            message[0] = "changed"
+            with pytest.raises(EncodeError):
+                sender.broadcast("news", object())
+        for number in range(600):
+            sender.broadcast("news", number)
+
+    assert receive(news, 601) == [["original"], *range(600)]
+
+
+@pytest.mark.medium
 @pytest.mark.parametrize("ack", [False, True])
 def test_invalid_message_raises_in_the_caller(receiver, inbox, ack):
     with connected_sender(receiver, limits=replace(PATIENT, frame=10_000)) as sender:

@@ -2,7 +2,7 @@
 """Sends messages from other threads through the outbox, while there is capacity.
 
 The caller selects the route and encodes the message, so it gets every error immediately. It only
-reads the node's state. Whatever has to wait, and every unusual case, is left to `Sender`.
+reads the node's state. Whatever has to wait, and every unusual case, is left to the node's thread.
 """
 
 from __future__ import annotations
@@ -12,11 +12,14 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from heliograph.partisan.protocol import inputs
+from heliograph.partisan.services.broadcasts import BROADCASTS_PER_CHECKPOINT, Broadcasts
 from heliograph.partisan.services.messaging import Messaging
 from heliograph.partisan.services.sending import Sender, wire_target
-from heliograph.partisan.transport.framing import registered_name, reject_envelope
+from heliograph.partisan.transport.framing import encode_checked, registered_name, reject_envelope
 from heliograph.partisan.transport.routes import Retained, Route
-from heliograph.partisan.wire import Term
+from heliograph.partisan.wire import Atom, Term, decode, encode
+from heliograph.partisan.wire.names import name_to_atom
 
 if TYPE_CHECKING:
     from heliograph.partisan.transport.link import Link
@@ -29,16 +32,18 @@ type _Write = tuple[Callable[[], object], int]
 
 
 class ThreadedSender:
-    """Sends the plain and retained messages of a blocking node, without waiting for its thread."""
+    """Sends the messages and broadcasts of a blocking node, without waiting for its thread."""
 
     def __init__(
         self,
         messaging: Messaging,
         sender: Sender,
+        broadcasts: Broadcasts,
         call_soon_threadsafe: Callable[[Callable[[], None]], object],
     ) -> None:
         self._messaging = messaging
         self._sender = sender
+        self._broadcasts = broadcasts
         self._outbox = messaging.outbox
         self._routes = messaging.runtime.routes
         self._call_soon_threadsafe = call_soon_threadsafe
@@ -55,9 +60,30 @@ class ThreadedSender:
             reject_envelope(message)
         prepare = self._prepare_retained if ack else self._prepare_plain
         prepared = prepare(routes.get(channel) or routes[None], wire_target(to), message, key)
-        if prepared is None:
+        return prepared is not None and self._put(*prepared, node, routes)
+
+    def try_broadcast(self, name: str, message: Term) -> bool:
+        """Queue a broadcast, or return False if the node's thread has to decide."""
+        topic = name_to_atom(name)
+        outbox = self._outbox
+        # A broadcast costs the node's thread far more than its caller, and a drain never yields.
+        if len(outbox) >= BROADCASTS_PER_CHECKPOINT:
             return False
-        write, size = prepared
+        links = self._messaging.runtime.connections.links.copy().values()
+        unsent = outbox.size + max((link.unsent for link in links), default=0)
+        if unsent >= self._messaging.limits.unsent or not self._broadcasts.is_plain(topic):
+            return False
+        encode(topic)  # an invalid name must not get into the cache
+        encoded = encode_checked(message, self._messaging.limits.frame)
+        return self._put(partial(self._broadcast, topic, encoded), len(encoded))
+
+    def _broadcast(self, topic: Atom, encoded: bytes) -> None:
+        self._messaging.runtime.dispatch(inputs.Broadcast(topic, decode(encoded)))
+
+    def _put(
+        self, write: Callable[[], object], size: int, node: str = "", routes: object = None
+    ) -> bool:
+        """Queue a write, unless this node is leaving or `node` no longer has these `routes`."""
         outbox = self._outbox
         while True:
             batch = outbox.batch  # before the checks; see `outbox`
@@ -73,7 +99,7 @@ class ThreadedSender:
         if not route.links or route.is_partial or not isinstance(key, int | None):
             return None
         link = route.pick(key)
-        if self._outbox.batch.size + self._outbox.draining.size + link.unsent >= link.limit:
+        if self._outbox.size + link.unsent >= link.limit:
             return None
         frame = route.compress(self._routes.framing.plain(to, message))
         return partial(self._write_plain, route, link, to, frame), len(frame)
@@ -100,11 +126,9 @@ class ThreadedSender:
         stream = self._routes.find_stream(route, lane, name)
         if stream is None or not route.acknowledges:
             return None
-        batch = self._outbox.batch
-        draining = self._outbox.draining
-        if len(batch.writes) + len(draining.writes) >= stream.free_slots:
+        if len(self._outbox) >= stream.free_slots:
             return None
-        if batch.size + draining.size + stream.bytes >= stream.config.window_bytes:
+        if self._outbox.size + stream.bytes >= stream.config.window_bytes:
             return None
         retained = self._routes.framing.retained(to, message)
         if len(retained) + _MAX_HEADER_BYTES > self._messaging.limits.frame:
