@@ -151,7 +151,7 @@ async def collect_updates(polling: Polling) -> AsyncIterator[list[Update]]:
 
 @contextmanager
 def interrupted_at(point: int, handler: Callable[[], object]) -> Iterator[threading.Event]:
-    """Call `handler` at one of the block's points at which Python runs signal handlers.
+    """Call `handler` at a point in the block's `Device` calls at which Python runs signal handlers.
 
     These are the start of each Python function and the return from each C function, counted from
     0. The yielded event is set if the block has that many.
@@ -160,7 +160,7 @@ def interrupted_at(point: int, handler: Callable[[], object]) -> Iterator[thread
     points = itertools.count()
 
     def profile(frame: FrameType, event: str, _: object) -> None:
-        if event not in {"call", "c_return"} or not _is_inside_heliograph(frame):
+        if event not in {"call", "c_return"} or not _is_inside_device_call(frame):
             return
         if next(points) == point:
             was_interrupted.set()
@@ -187,6 +187,6 @@ def paused_gc() -> Iterator[None]:
             gc.enable()
 
 
-def _is_inside_heliograph(frame: FrameType) -> bool:
-    modules = (caller.f_globals.get("__name__", "") for caller, _ in traceback.walk_stack(frame))
-    return any(module.startswith("heliograph.") for module in modules)
+def _is_inside_device_call(frame: FrameType) -> bool:
+    modules = (caller.f_globals.get("__name__") for caller, _ in traceback.walk_stack(frame))
+    return "heliograph.modboss.device" in modules
