@@ -22,6 +22,7 @@ from tests.scenarios.scenario import Scenario, Violations, minimize
 
 DEFAULT_COUNTS = {
     "modbus": 3000,
+    "modbus_blocking": 300,
     "modbus_line": 500,
     "export": 300,
     "shared_totals": 300,
