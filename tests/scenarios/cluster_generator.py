@@ -22,7 +22,7 @@ WORKLOADS = {
     "calls": ["call", "restart", "call", "monitor"],
     "shutdowns": ["call", "restart", "call", "send", "call", "leave", "call"],
     "drains": ["pause", "send", "call", "broadcast", "restart", "call", "broadcast"],
-    "retention": ["pause", "send", "send", "restart"],
+    "retention": ["pause", "send", "send", "send", "restart"],
     "windows": ["pause", "send", "send"],
     "joins": ["restart", "send", "send"],
     "departures": ["pause", "send", "leave", "flush", "send", "remove", "flush"],
@@ -107,7 +107,7 @@ WORKLOAD_OPTIONS = {
     },
     # One inbox has a backlog beyond the send window, while the other may be read.
     "retention": {
-        "pause": {"inbox": ["jobs"], "seconds": [3, 8]},
+        "pause": {"inbox": ["jobs"], "seconds": [8]},
         "send": {"count": [10, 20], "inbox": ["jobs", "logs"], "bursts": [1]},
         "restart": {"how": ["kill", "kill", "exit"], "wait": [2]},
     },
@@ -138,7 +138,7 @@ WORKLOAD_OPTIONS = {
         "pause": {"inbox": ["news"]},
         "restart": {"how": ["exit", "drain", "leave"], "wait": [0.1, 1]},
     },
-    "relays": {"broadcast": {"size": [0], "wait": [0.05, 0.1]}},
+    "relays": {"broadcast": {"size": [0], "wait": [0.1, 0.5]}},
     # `b` leaves and rejoins while `c` holds its message back for a predecessor.
     "causal rejoins": {
         "delay": {"peer": ["c"], "seconds": [3]},
@@ -148,6 +148,8 @@ WORKLOAD_OPTIONS = {
     },
 }
 """The options that a workload's steps usually have."""
+SEQUENCES = {"retention", "windows", "cancellations", "relays", "causal rejoins"}
+"""Workloads whose checks need their steps in order, on the default nodes, before other faults."""
 NODE_COUNTS = {"causal": [2, 2, 3, 3, 3, 4], "causal rejoins": [3], "mixed": [2, 3], "relays": [3]}
 ACTIONS_WITH_PEER = {"send", "call", "monitor", "remove", "reset", "delay", "cut"}
 RARE_SEND_OPTIONS = {"timeout": [0.5], "cancel_after": DELAYS_S, "ack": [False], "causal": ["chat"]}
@@ -159,7 +161,10 @@ def generate(rng):
     workload = rng.choice(list(WORKLOADS))
     settings = generate_settings(rng, workload)
     names = "abcd"[: settings["nodes"]]
+    opening = WORKLOADS[workload] if workload in SEQUENCES and rng.random() < 0.7 else []
     actions = generate_actions(rng, workload)
+    if opening:
+        actions = opening + actions[: rng.randint(0, 4)]
     variety = rng.choice([0.05, 0.15, 0.4])  # an option can also mask a defect
     habits = {action: draw_options(rng, variety, **OPTIONS[action]) for action in actions}
     spread = 0.8 if workload == "causal" else rng.choice([0, 0, 0.2, 0.8])
@@ -168,7 +173,7 @@ def generate(rng):
         options = generate_options(rng, workload, action, habits[action], variety)
         if action == "chain":
             options.setdefault("path", "".join(rng.sample(names, len(names))))
-        elif action != "stall" and rng.random() < spread:
+        elif action != "stall" and len(steps) >= len(opening) and rng.random() < spread:
             options["node"], peer = rng.sample(names, 2)
             if action in ACTIONS_WITH_PEER:
                 options["peer"] = peer
@@ -184,7 +189,7 @@ def generate(rng):
         # A stream must stay in the table until its refusal arrives, which a fault can delay.
         settings.pop("incoming_streams", None)
     if "manager" not in settings and rng.random() < 0.35:
-        steps = add_replacements(rng, steps, names)
+        steps[len(opening) :] = add_replacements(rng, steps[len(opening) :], names)
         settings.pop("incoming_streams", None)
     return Scenario(*steps, **settings)
 
