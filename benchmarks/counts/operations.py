@@ -12,10 +12,12 @@ from __future__ import annotations
 import asyncio
 import ctypes
 import gc
+import itertools
 import logging
 import os
 import secrets
 import sys
+import threading
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager, suppress
 from pathlib import Path
@@ -148,6 +150,34 @@ async def count_modbus_read(setup: str, flush: Flush | None = None) -> None:
         await count(f"Modbus read, {setup}", lambda: device.read("level"), flush)
 
 
+def count_blocking_modbus(setup: str, flush: Flush | None = None) -> None:
+    """Count the calls of a `Device`, in a thread that has no event loop."""
+    from heliograph.modboss import Device, Schema, Tcp
+
+    values = {f"r{address}": 7 for address in range(50)}
+    common = {"type": "holding_register", "codec": "uint16", "mode": "rw"}
+    mappings = [{"name": name, "address": address, **common} for address, name in enumerate(values)]
+    transport = Tcp("127.0.0.1", int(os.environ["DEVICE_PORT"]), timeout=TIMEOUT_S)
+    with Device(Schema.from_mappings("Tank", mappings), transport) as device:
+
+        def read(names: str) -> None:
+            device.read(names)
+
+        calls: dict[str, Callable[[], None]] = {"read": lambda: read("r1")}
+        if flush is None:
+            calls["read of 50 values"] = lambda: read("all")
+            calls["write"] = lambda: device.write({"r1": 7})
+            calls["write of 50 values"] = lambda: device.write(values)
+        for name, call in calls.items():
+            with suppress(StopIteration):  # `count` never suspends for these calls
+                count(f"sync Modbus {name}, {setup}", call, flush).send(None)
+
+
+async def blocking_modbus() -> None:
+    await asyncio.to_thread(count_blocking_modbus, "no handlers")
+    await asyncio.to_thread(count_blocking_modbus, "configure()", configure())
+
+
 async def count_cluster_request(setup: str, flush: Flush | None = None) -> None:
     """Count a request and its reply, on both nodes."""
     from heliograph.partisan import Node
@@ -174,6 +204,60 @@ async def count_cluster_request(setup: str, flush: Flush | None = None) -> None:
                 flush,
             )
         echoing.cancel()
+
+
+async def blocking_cluster() -> None:
+    """Count a blocking node's methods on both nodes, which share one event loop."""
+    from heliograph.partisan import BlockingNode, Node
+
+    server = Node("a@127.0.0.1")
+    server.register("sink", capacity=100_000)
+    server.serve("m", "echo", lambda message: message)
+    reading = {"sensor": "boiler-3", "value": 21.5}
+    is_paused = threading.Semaphore(0)
+    may_resume = threading.Semaphore(0)
+    numbers = itertools.count()
+
+    def pause() -> None:
+        is_paused.release()
+        may_resume.acquire()
+
+    def send(*, ack: bool) -> None:
+        # The loop pauses during each round, because the size of a batch would depend on timing.
+        position = next(numbers) % CALLS_PER_ROUND
+        if position == 0:
+            loop.call_soon_threadsafe(pause)
+            is_paused.acquire()
+        client.send(server.name, "sink", reading, ack=ack)
+        if position == CALLS_PER_ROUND - 1:
+            may_resume.release()
+            call()
+
+    def call() -> None:
+        client.call(server.name, "m", "echo", [reading], timeout=TIMEOUT_S)
+
+    # `with Node(...)` would refuse to block this event loop.
+    client = BlockingNode(Node("b@127.0.0.1")).__enter__()
+    loop = client.run(asyncio.get_running_loop)
+    is_running = threading.Event()
+
+    async def run_server() -> None:
+        async with server:
+            is_running.set()
+            await asyncio.Event().wait()
+
+    serving = asyncio.run_coroutine_threadsafe(run_server(), loop)
+    is_running.wait()
+    client.sync_join(server.name, server.listen_addrs, timeout=TIMEOUT_S)
+    client.send(server.name, "sink", reading, ack=True)  # creates the stream
+    sys.setswitchinterval(TIMEOUT_S)
+    now = loop.time()
+    with patch.object(loop, "time", lambda: now):
+        await count("blocking cluster send", lambda: send(ack=False))
+        await count("blocking cluster send with ack=True", lambda: send(ack=True))
+        await count("blocking cluster call", call)
+    serving.cancel()
+    client.__exit__(None, None, None)
 
 
 def web_request() -> Callable[[], Awaitable[None]]:
@@ -373,6 +457,8 @@ async def logging_records() -> None:
 GROUPS = {
     "logging": logging_records,
     "web": web_service,
+    "blocking-cluster": blocking_cluster,
+    "blocking-modbus": blocking_modbus,
     "configure": with_configure,
     "failures": failing_spans,
     "instrument": with_instrument,
