@@ -25,6 +25,11 @@ SCENARIOS = {
     "node exits while threads send": Scenario(
         *(Step("send", thread=thread, count=300) for thread in range(3)), ends_after=50
     ),
+    "node exits while threads send acknowledged messages": Scenario(
+        *(Step("send", thread=thread, count=300, size=20_000, ack=True) for thread in range(3)),
+        ends_after=50,
+        capacity=2,
+    ),
     "node leaves while threads send": Scenario(
         Step("send", thread=0, count=300),
         Step("send", thread=1, count=300, ack=True),

@@ -276,6 +276,10 @@ class OverlayCore(BaseCore):
         """Return the connections for acknowledged messages; none if those would crash the peer."""
         return super().lane_route(peer, channel) if self.acknowledges(peer) else ()
 
+    def is_opening(self, name: Atom) -> bool:
+        """Also return True for a contact, whose channels are dialed once it is a neighbor."""
+        return super().is_opening(name) or (name in self._joins and not self.is_member(name))
+
     def joined(self, name: Atom) -> bool:
         """Return whether the contact has responded and a neighbor is connected."""
         join = self._joins.get(name)
@@ -514,7 +518,7 @@ class OverlayCore(BaseCore):
             return effects
         if partner.neighbor:
             if not was_connected:
-                effects += self.trees.reached(name, now)
+                effects += self.trees.reached(name, now, self.delivery.incarnation_of(name))
             effects += self._connect(partner, now)
         else:
             effects.append(out.SetTimer(TimerKey("linger", name), now + self.config.linger))
@@ -740,7 +744,7 @@ class OverlayCore(BaseCore):
         effects.append(out.NeighborUp(spec))
         effects += partner.check()
         if partner.connected:
-            effects += self.trees.reached(name, now)
+            effects += self.trees.reached(name, now, self.delivery.incarnation_of(name))
         partner.retry_at = min(partner.retry_at, now)
         return [*effects, *self._connect(partner, now)]
 
