@@ -15,6 +15,9 @@ class Headline(NamedTuple):
     in_readme: bool = False
 
 
+_ASYNC_API = "the asynchronous API"
+_BLOCKING_CALL = "CPU time of a blocking call, small dict"
+_BLOCKING_SEND = "CPU time of a blocking send, small dict"
 _GATEWAY = "polling 100 devices x 40 registers at 1 Hz"
 _MANUAL_SDK = "OpenTelemetry SDK, manual setup"
 _REQUEST = "CPU time that configure() adds to a FastAPI request"
@@ -22,6 +25,7 @@ _SCRIPT = "CPU time of a script that exports one span"
 _SPAN = "CPU time of a span and its histogram"
 _SDK_SPAN = "hand-written SDK span"
 _SDK_HISTOGRAM = "hand-written SDK span and histogram"
+_SYNC_PYZMQ = "pyzmq, synchronous, with pickle"
 _THREE_SIGNALS = "OpenTelemetry SDK, three signals"
 _WITH_LABELS = "prometheus_client, labels()"
 
@@ -48,10 +52,9 @@ HEADLINES = (
         _WITH_LABELS,
     ),
     Headline("Set a gauge", "set a gauge", _WITH_LABELS),
-    Headline("Time a block, which also records a span", "time a block", _WITH_LABELS),
-    Headline(
-        'The same, with `signals=["metrics"]`', 'time a block, `signals=["metrics"]`', _WITH_LABELS
-    ),
+    Headline("Time a block", "time a block", _WITH_LABELS),
+    Headline("The same, also recording its span", "time a block and record its span", _WITH_LABELS),
+    Headline("Record a NumPy value", "record a NumPy value in a histogram", _WITH_LABELS),
     *_span_rows(
         "Export a span and its histogram", f"{_SPAN}, configure()", _SDK_HISTOGRAM, in_readme=True
     ),
@@ -101,15 +104,39 @@ HEADLINES = (
         "scrape 8 busy workers with 2,000 series each",
         "prometheus_client, multiprocess mode",
     ),
-    Headline("Modbus TCP read, without telemetry", "read 1 mapping", "raw pymodbus"),
-    Headline("The same, if pymodbus also decodes", "read 1 mapping", "pymodbus with decoding"),
     Headline(
-        "Modbus TCP read, with spans and metrics",
-        "read 1 mapping with configure()",
+        "Synchronous Modbus TCP read, without telemetry",
+        "sync read 1 mapping",
+        "pymodbus with decoding",
+        in_readme=True,
+    ),
+    Headline(
+        "Synchronous Modbus TCP read, with spans and metrics",
+        "sync read 1 mapping with configure()",
         "raw pymodbus with hand-written OpenTelemetry",
         in_readme=True,
     ),
-    Headline("Latency of a request between nodes", "request-reply latency (p50), 64 B", "pyzmq"),
+    Headline("Synchronous Modbus TCP write", "sync write 1 mapping", "pymodbus with encoding"),
+    Headline(
+        "Asynchronous Modbus TCP read, without telemetry", "async read 1 mapping", "raw pymodbus"
+    ),
+    Headline(
+        "The same, if pymodbus also decodes", "async read 1 mapping", "pymodbus with decoding"
+    ),
+    Headline(
+        "Asynchronous Modbus TCP read, with spans and metrics",
+        "async read 1 mapping with configure()",
+        "raw pymodbus with hand-written OpenTelemetry",
+    ),
+    Headline("CPU time of a blocking `send` between nodes", _BLOCKING_SEND, _ASYNC_API),
+    Headline("The same, against pyzmq", _BLOCKING_SEND, _SYNC_PYZMQ),
+    Headline("CPU time of a blocking `call` between nodes", _BLOCKING_CALL, _ASYNC_API),
+    Headline("The same, against pyzmq's request", _BLOCKING_CALL, _SYNC_PYZMQ),
+    Headline(
+        "Latency of an asynchronous request between nodes",
+        "request-reply latency (p50), 64 B",
+        "pyzmq",
+    ),
     Headline(
         "Time per request, with 64 in flight",
         "time per request with 64 concurrent requests, 64 B",

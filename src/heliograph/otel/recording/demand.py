@@ -2,7 +2,7 @@
 """Build spans and log records only while something receives them.
 
 With the endpoint `"none"`, the receivers are a live page and the application's processors, which
-may appear at any time. Handlers therefore check `Demand.has_receiver` for each event. One answer
+may appear at any time. Handlers therefore check `Demand.has_receiver` for each event. One result
 applies to both signals, because a log record takes its trace ID and its masking from the spans.
 
 Even such a check would double the cost of a timed block, so most handlers also start on *standby*:
