@@ -60,7 +60,10 @@ class ThreadedSender:
             reject_envelope(message)
         prepare = self._prepare_retained if ack else self._prepare_plain
         prepared = prepare(routes.get(channel) or routes[None], wire_target(to), message, key)
-        return prepared is not None and self._put(*prepared, node, routes)
+        if prepared is None:
+            return False
+        write, size = prepared
+        return self._put(write, size, node, routes)
 
     def try_broadcast(self, name: str, message: Term) -> bool:
         """Queue a broadcast, or return False if the node's thread has to decide."""
@@ -96,7 +99,7 @@ class ThreadedSender:
     def _prepare_plain(
         self, route: Route, to: Term, message: Term, key: int | None
     ) -> _Write | None:
-        if not route.links or route.is_partial or not isinstance(key, int | None):
+        if not route.links or route.is_partial or not (key is None or isinstance(key, int)):
             return None
         link = route.pick(key)
         if self._outbox.size + link.unsent >= link.limit:
