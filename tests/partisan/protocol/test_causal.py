@@ -5,11 +5,13 @@ from __future__ import annotations
 
 import random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from heliograph.partisan.protocol import causal
 from heliograph.partisan.protocol.causal import CausalConfig, CausalOrder
 from heliograph.partisan.wire import Atom, decode, encode
 from heliograph.partisan.wire.messages import Causal, parse_payload
@@ -76,6 +78,18 @@ def test_pending_messages_are_bounded() -> None:
 
     assert contents(delivered) == [3, 4, 5]
     assert len(receiver) == 0
+
+
+def test_backlog_of_one_sender_does_not_slow_down_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    sender, other_sender, receiver = make_order(A), make_order(C), make_order(B)
+    _lost, *backlog = (sender.emit(B, SINK, number) for number in range(1_000))
+    for message in backlog:
+        assert receiver.received(message, 0) == []
+    compare_clocks = Mock(wraps=causal._has_reached)
+    monkeypatch.setattr(causal, "_has_reached", compare_clocks)
+
+    assert contents(receiver.received(other_sender.emit(B, SINK, "unrelated"), 0)) == ["unrelated"]
+    assert compare_clocks.call_count < 10
 
 
 def test_message_to_a_forgotten_receiver_has_no_dependencies() -> None:
