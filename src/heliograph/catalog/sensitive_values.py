@@ -77,6 +77,16 @@ def remember_values(
         _last_reading.set(None)  # a value may refer to the exception, and so to its frames
 
 
+def remember_unrecorded(
+    failure: object, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+) -> None:
+    """Like `remember_values`, but add those of the open spans, as recording the failure would."""
+    remember_values(failure, event, measurements, metadata)
+    reason = failure.reason if type(failure) is Error else failure
+    if issubclass(type(reason), BaseException):
+        sensitive_texts(reason)
+
+
 def sensitive_texts(*exceptions: object) -> Sequence[str]:
     """Return the texts to mask in a log record or an exception's description.
 

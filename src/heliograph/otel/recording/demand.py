@@ -5,14 +5,14 @@ With the endpoint `"none"`, the receivers are a live page and the application's 
 may appear at any time. Handlers therefore check `Demand.has_receiver` for each event. One result
 applies to both signals, because a log record takes its trace ID and its masking from the spans.
 
-Even such a check would double the cost of a timed block, so most handlers also start on *standby*:
-they are attached, but the dispatcher doesn't call them. Standby ends for good when a page starts,
-or when a span continues a remote trace, because that span has to own the fields bound in it.
+Even such a check would double the cost of a timed block, so internal spans also start on *standby*:
+their handlers are attached, but the dispatcher doesn't call them. Standby ends for good when a page
+starts, or when a span continues a remote trace, because that span must own the fields bound in it.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sized
+from collections.abc import Callable, Sized
 from contextlib import suppress
 from typing import Final
 from weakref import WeakSet
@@ -43,20 +43,31 @@ class Demand:
         with write_lock:
             if standby and not self.has_receiver():
                 _on_standby.add(self)
+                record.on_more_sensitive = _refresh_filters
                 start_trigger.action = _end_standby_in_remote_trace
                 start_trigger.condition = CURRENT_CONTEXT.get  # empty outside of any trace
 
     def has_receiver(self) -> bool:
         return any(self._receivers)
 
-    def is_active(self, _event: str = "") -> bool:
-        """Return whether standby is over. This is the `selects` function of the handlers."""
+    def is_active(self) -> bool:
+        """Return whether standby is over."""
         return self not in _on_standby
+
+    def build_filter(self, event: str) -> Callable[[str], bool]:
+        """Return a `selects` function for handlers that only `event`'s sensitive fields need."""
+        return lambda _: self.is_active() or has_sensitive_fields(event)
 
 
 def has_sensitive_fields(event: str) -> bool:
     """Return whether an event's handlers must stay active, so that its values can be masked."""
     return bool(record.policy.hidden_metadata(event) or record.policy.hidden_measurements(event))
+
+
+def _refresh_filters() -> None:
+    with write_lock:
+        for demand in list(_on_standby):
+            demand.telemetry._router.refresh()
 
 
 def _end_standby_in_remote_trace() -> None:
