@@ -26,6 +26,7 @@ from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
 PATIENT = Limits(handshake=WAIT_TIMEOUT_S, closing=WAIT_TIMEOUT_S)
+LARGE_MESSAGE = bytes(40_000_000)  # more than the kernel buffers
 
 
 @pytest.fixture
@@ -101,6 +102,34 @@ def test_broadcast_returns_while_the_event_loop_is_busy_and_survives_an_exit(rec
             sender.broadcast("news", number)
 
     assert receive(news, 601) == [["original"], *range(600)]
+
+
+def count_buffered_bytes(node):
+    links = node.node._driver.connections.links.values()
+    return node.run(lambda: sum(link.count_pending_bytes() for link in links))
+
+
+@pytest.mark.medium
+def test_flush_waits_until_a_large_message_is_sent(receiver, inbox):
+    with connected_sender(receiver, limits=PATIENT) as sender:
+        sender.send(receiver.name, "sink", LARGE_MESSAGE)
+
+        assert sender.flush() == 0
+
+        assert count_buffered_bytes(sender) == 0
+        assert receive(inbox, 1) == [LARGE_MESSAGE]
+
+
+@pytest.mark.medium
+def test_flush_does_not_wait_for_a_receiver_that_has_stopped_reading(receiver, inbox):
+    with connected_sender(receiver, limits=replace(PATIENT, closing=1)) as sender:
+        with busy_event_loop(receiver):
+            sender.send(receiver.name, "sink", LARGE_MESSAGE)
+
+            assert sender.flush(timeout=2 * WAIT_TIMEOUT_S) == 0
+
+            assert count_buffered_bytes(sender) > 0
+        assert receive(inbox, 1) == [LARGE_MESSAGE]
 
 
 @pytest.mark.medium
