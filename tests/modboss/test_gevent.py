@@ -49,3 +49,64 @@ def test_device_serves_several_greenlets(setup: list[str]) -> None:
         "700",
         "other loops still run",
     ]
+
+
+INTERRUPTED = """
+import gc
+import itertools
+import sys
+import gevent
+
+class Kiln(Schema):
+    heat = holding_register(0, "uint16", mode="rw")
+
+MODULES = ("asyncio", "gevent.selectors", "heliograph.modboss.links")
+
+def interrupt_at(point):
+    # Python runs signal handlers at these points, in whichever greenlet is running.
+    points = itertools.count()
+
+    def profile(frame, event, _):
+        is_ours = frame.f_globals["__name__"].startswith(MODULES)
+        if is_ours and event in {"call", "c_return"} and next(points) == point:
+            fired.append(point)
+            raise KeyboardInterrupt
+
+    sys.setprofile(profile)  # Python removes it when it raises
+
+device = Device(Kiln, Tcp("127.0.0.1", int(sys.argv[1]), timeout=20))
+gc.disable()  # a finalizer can't propagate an interrupt
+fired = []
+caught = []
+for point in itertools.count():
+    assert device.read("heat") == point
+    gc.collect()
+    others = [gevent.spawn(device.read, "heat") for _ in range(int(sys.argv[2]))]
+    try:
+        interrupt_at(point)
+        device.read("heat")
+        gevent.joinall(others)
+        sys.setprofile(None)
+    except KeyboardInterrupt:
+        caught.append(point)
+    assert caught == fired
+    gevent.joinall(others)
+    if point not in fired:
+        break
+    device.write({"heat": point + 1})
+device.close()
+print(point)
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("other_greenlets", [0, 1])
+def test_ctrl_c_at_any_point_is_raised_once_and_leaves_the_device_usable(
+    other_greenlets: int,
+) -> None:
+    pytest.importorskip("gevent")
+    script = f"{PATCH}\n{IMPORT}\n{INTERRUPTED}"
+    with VirtualServer(VirtualDevice(raw={"holding_register": {0: [0]}})) as server:
+        output = run_python("-c", script, str(server.port), str(other_greenlets))
+
+    assert int(output.splitlines()[-1]) > 100
