@@ -14,6 +14,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, Final
 
+from heliograph._util.forks.threads import forwarding_interrupts
+
 _MAX_WAIT_S: Final = 1.0
 
 
@@ -63,13 +65,14 @@ class GreenletLoop(asyncio.SelectorEventLoop):
         greenlet = sys.modules["greenlet"]
         self._greenlet = greenlet.getcurrent()
         self._previous_tracer = greenlet.settrace(self._on_switch)
-        try:
-            self.run_forever()
-        except (SystemExit, KeyboardInterrupt) as interrupt:
-            self.set_exception_handler(lambda *_: None)  # the abandoned tasks would be logged
-            self.close()
-            on_closed()
-            sys.modules["gevent"].get_hub().handle_system_error(type(interrupt), interrupt)
+        with forwarding_interrupts():
+            try:
+                self.run_forever()
+            except SystemExit, KeyboardInterrupt:
+                self.set_exception_handler(lambda *_: None)  # the abandoned tasks would be logged
+                self.close()
+                on_closed()
+                raise
 
     def _on_switch(self, event: str, greenlets: tuple[object, object]) -> None:
         origin, target = greenlets
