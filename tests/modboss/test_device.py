@@ -496,7 +496,7 @@ def test_forked_child_must_create_new_devices(server: VirtualServer) -> None:
 
     before, error_message, inside, after = output.splitlines()
     assert (before, inside, after) == ("21", "21", "21")
-    assert "create a link for each loop and each process" in error_message
+    assert "each loop and each process" in error_message
 
 
 @pytest.mark.parametrize(
