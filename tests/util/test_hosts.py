@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Loopback detection, and explanations of TLS errors."""
+"""Addresses, loopback detection, and explanations of TLS errors."""
 
 from __future__ import annotations
 
@@ -8,7 +8,13 @@ import ssl
 import pytest
 from urllib3.exceptions import SSLError
 
-from heliograph._util.hosts import explain_strict_verification, explain_tls_error, is_loopback
+from heliograph._util.hosts import (
+    explain_strict_verification,
+    explain_tls_error,
+    format_address,
+    is_loopback,
+    split_address,
+)
 from heliograph.otel.delivery.http_transport import _classify_exception
 
 
@@ -71,3 +77,38 @@ def test_failed_export_explains_strict_verification() -> None:
 )
 def test_only_localhost_and_loopback_addresses_are_loopback(text: str, *, expected: bool) -> None:
     assert is_loopback(text) is expected
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("plc.example:502", ("plc.example", 502)),
+        ("127.0.0.1:0", ("127.0.0.1", 0)),
+        (":80", ("", 80)),
+        ("[::1]:80", ("::1", 80)),
+        ("[fe80::1%eth0]:80", ("fe80::1%eth0", 80)),
+        ("::1:80", ("::1", 80)),
+        (":::80", ("::", 80)),
+    ],
+)
+@pytest.mark.parametrize("default_port", [None, 53])
+def test_split_address_returns_the_host_and_the_port(
+    text: str, default_port: int | None, expected: tuple[str, int]
+) -> None:
+    assert split_address(text, default_port) == expected
+
+
+@pytest.mark.parametrize("host", ["plc", "10.0.0.1", "::1", "[::1]", "2001:db8:0:0:0:0:0:1"])
+def test_split_address_uses_the_default_port(host: str) -> None:
+    assert split_address(host, 53) == (host.strip("[]"), 53)
+
+
+@pytest.mark.parametrize("text", ["", "80", "plc", "plc:", "plc:http", "plc:-1", "plc:²", "[::1]"])
+def test_split_address_rejects_a_missing_port(text: str) -> None:
+    with pytest.raises(ValueError, match="host:port"):
+        split_address(text)
+
+
+@pytest.mark.parametrize("text", ["plc:502", "10.0.0.1:502", "[::1]:502"])
+def test_format_address_reverses_split_address(text: str) -> None:
+    assert format_address(*split_address(text)) == text

@@ -9,6 +9,8 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
+from heliograph._util.formatting import format_duration
+from heliograph._util.hosts import format_address
 from heliograph.apps.gateway.export_settings import settings
 
 if TYPE_CHECKING:
@@ -19,7 +21,6 @@ _BACKLOG_THRESHOLD_S: Final = 10.0
 """The age at which buffered data counts as a backlog, chosen to exceed the normal batch delay."""
 _MIN_ESTIMATE_WINDOW_S: Final = 60.0
 """How old a backlog must be before its growth rate is used to estimate the remaining capacity."""
-_UNITS: Final = ((86400.0, "day"), (3600.0, "hour"), (60.0, "minute"))
 
 
 class ExportStatusReporter:
@@ -71,10 +72,10 @@ class ExportStatusReporter:
         broker = self._broker()
         mqtt = self._config.mqtt
         if broker is not None and mqtt is not None:
-            host = f"[{mqtt.host}]" if ":" in mqtt.host else mqtt.host
+            scheme = "mqtts" if mqtt.encrypted else "mqtt"
             yield {
                 "to": "MQTT broker",
-                "address": f"{'mqtts' if mqtt.encrypted else 'mqtt'}://{host}:{mqtt.port}",
+                "address": f"{scheme}://{format_address(mqtt.host, mqtt.port)}",
                 "error": _describe_failure(broker.failure),
                 "waiting": broker.missed.waiting,
                 "sent": broker.sent,
@@ -124,8 +125,9 @@ class ExportStatusReporter:
         size = sum(signal["bytes"] for signal in signals)
         if has_backlog and backlog_age_s > _MIN_ESTIMATE_WINDOW_S and size:
             remaining_s = (buffer["limit"] - size) / size * backlog_age_s
-            summary["room"] = _format_duration(
-                min(remaining_s, self._config.disk_buffer.age - backlog_age_s)
+            remaining_s = min(remaining_s, self._config.disk_buffer.age - backlog_age_s)
+            summary["room"] = (
+                format_duration(remaining_s * 1e9) if remaining_s >= 60 else "less than a minute"
             )
         return summary
 
@@ -135,11 +137,3 @@ def _describe_failure(failure: Exception | None) -> str:
     if failure is None:
         return ""
     return getattr(failure, "strerror", None) or str(failure) or "no response"
-
-
-def _format_duration(seconds: float) -> str:
-    """Format a duration, rounded down to its largest unit."""
-    for length, unit in _UNITS:
-        if (count := int(seconds / length)) > 0:
-            return f"{count} {unit}{'s' * (count != 1)}"
-    return "less than a minute"
