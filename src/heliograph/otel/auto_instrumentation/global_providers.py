@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from opentelemetry import metrics, trace
 from opentelemetry.sdk.resources import Resource
 
+from heliograph._util.class_names import qualified_name
 from heliograph.otel.auto_instrumentation.duplicate_exporters import DESTINATIONS
 from heliograph.otel.auto_instrumentation.providers import (
     LibraryExport,
@@ -182,12 +183,11 @@ class GlobalProviders:
             scrubbers.note_bypassed_provider(signal)
             return None
         _log.warning(
-            "The application has already set its own %s provider, %s.%s, which receives "
+            "The application has already set its own %s provider, %s, which receives "
             "the %s of other libraries. To export them through heliograph, remove that "
             "setup, or call configure(auto_instrument=True) before it",
             PROVIDER_KINDS[signal],
-            type(existing).__module__,
-            type(existing).__qualname__,
+            qualified_name(type(existing)),
             signal,
         )
         return None

@@ -7,7 +7,7 @@ from traceback import StackSummary
 from typing import Final
 
 from heliograph._core.spans import stacktrace
-from heliograph.otel.recording.exceptions import class_name
+from heliograph._util.class_names import qualified_name
 
 _MAX_FRAMES: Final = 80
 _MAX_CAUSES: Final = 8
@@ -36,7 +36,7 @@ def format_causes(exception: BaseException | None) -> str:
             if has_room and cause is not None and id(cause) not in map(id, links):
                 links.append(cause)
     return "".join(
-        f"Caused by {class_name(cause)}\n"
+        f"Caused by {qualified_name(type(cause))}\n"
         + format_locations(stacktrace(cause), _MAX_FRAMES_OF_CAUSE)
         for cause in links[1:][-_MAX_CAUSES:]
     )

@@ -13,6 +13,7 @@ from functools import lru_cache
 from traceback import format_exception_only
 from typing import Any, Final
 
+from heliograph._util.class_names import qualified_name
 from heliograph.otel.process.gevent_support import is_patched_late
 from heliograph.otel.process.hooks import guarded
 
@@ -154,7 +155,7 @@ class _CollectorThread(threading.Thread):
         else:
             return self.families
         report(
-            _name(self.collector),
+            qualified_name(type(self.collector)),
             f"timed out after {_COLLECT_TIMEOUT_S:g} s; its results will be reported late",
         )
         return finished
@@ -166,7 +167,7 @@ class _CollectorThread(threading.Thread):
                 collected = list(self.collector.collect())
             except Exception as failure:  # noqa: BLE001 - collectors are application code
                 collected = []
-                report(_name(self.collector), failure)
+                report(qualified_name(type(self.collector)), failure)
 
     def _advance(self, collected: list[Any]) -> bool:
         """Store a collector's result, and return whether there is another collector to run."""
@@ -178,10 +179,6 @@ class _CollectorThread(threading.Thread):
             self.collector = self._pending.popleft()
             self.started_at = time.monotonic()
             return True
-
-
-def _name(collector: object) -> str:
-    return f"{type(collector).__module__}.{type(collector).__qualname__}"
 
 
 def report(name: str, problem: str | Exception) -> None:
