@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from heliograph._util.hosts import split_address
 from heliograph.apps.asgi_server import Application, HttpServer
 
 
@@ -14,9 +15,9 @@ class Endpoint:
     """
 
     def __init__(self, listens: str, application: Application) -> None:
-        host, _, port = listens.rpartition(":")
+        host, port = split_address(listens)
         self.listens: str = listens
-        self._server = HttpServer(application, host.strip("[]"), int(port))
+        self._server = HttpServer(application, host, port)
 
     @property
     def port(self) -> int | None:

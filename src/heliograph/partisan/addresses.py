@@ -3,10 +3,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from ipaddress import ip_address
 from typing import Final
 
-from heliograph._util.hosts import is_host
+from heliograph._util.hosts import is_host, split_address
 from heliograph._util.name_lookup import addresses
 from heliograph.partisan.wire import ListenAddr
 
@@ -22,13 +23,14 @@ def parse_address(text: object, *, min_port: int = 0) -> tuple[str, int]:
     Raises:
         ValueError: The address is malformed, or the port is out of range.
     """
-    host, colon, port = text.rpartition(":") if isinstance(text, str) else ("", "", "")
-    host = host.removeprefix("[").removesuffix("]") if host.startswith("[") else host
-    if not (colon and is_host(host) and port.isdecimal() and min_port <= int(port) <= 65535):
-        raise ValueError(
-            f"invalid address {text!r}: expected host:port with a port from {min_port} to 65535"
-        )
-    return host, int(port)
+    if isinstance(text, str):
+        with suppress(ValueError):
+            host, port = split_address(text)
+            if is_host(host) and min_port <= port <= 65535:
+                return host, port
+    raise ValueError(
+        f"invalid address {text!r}: expected host:port with a port from {min_port} to 65535"
+    )
 
 
 async def resolve(text: str) -> tuple[ListenAddr, ...]:

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph._util.hosts import is_loopback
+from heliograph._util.hosts import is_loopback, split_address
 from heliograph.partisan.errors import ListenError
 
 
@@ -23,7 +23,7 @@ def check_listen_address(
     Raises:
         ListenError: The address is not on loopback, and nothing restricts who may connect.
     """
-    if has_secret or has_tls or has_networks or is_loopback(address.rpartition(":")[0]):
+    if has_secret or has_tls or has_networks or is_loopback(split_address(address)[0]):
         return
     raise ListenError(
         f"anyone who can reach {address} could join the cluster; set a secret in the environment "

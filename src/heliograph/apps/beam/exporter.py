@@ -9,6 +9,7 @@ from contextlib import AsyncExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph._util.hosts import format_address, split_address
 from heliograph.apps.beam.config import ExportConfig, find_errors, load
 from heliograph.apps.health import HealthServer
 from heliograph.catalog.errors import ConfigError
@@ -60,8 +61,9 @@ class Exporter:
             if self._config.health is not None:
                 health = HealthServer(self._config.health, self.state)
                 await stack.enter_async_context(health)
-                host = health.listens.rpartition(":")[0]
-                _log.info("Health server listening on http://%s:%s", host, health.port)
+                host, port = split_address(health.listens)
+                address = format_address(host, health.port or port)
+                _log.info("Health server listening on http://%s", address)
             stack.push_async_callback(self._stop_nodes)
             self.observe(self._config)
             while not self._stopped.is_set():

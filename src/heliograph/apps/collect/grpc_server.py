@@ -11,6 +11,7 @@ from typing import Final
 
 import grpc
 
+from heliograph._util.hosts import format_address
 from heliograph.apps.collect.decoding import MalformedError, success_response_body
 from heliograph.apps.collect.intake import BusyError, Intake
 from heliograph.apps.collect.model import Signal
@@ -56,7 +57,7 @@ class OtlpGrpcServer:
             )
             handler = grpc.method_handlers_generic_handler(service, {"Export": export})
             self._server.add_generic_rpc_handlers((handler,))
-        where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        where = format_address(host, port)
         try:
             self.port = self._server.add_insecure_port(where)
         except RuntimeError as error:

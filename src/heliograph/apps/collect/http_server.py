@@ -20,7 +20,7 @@ from google.rpc.code_pb2 import (  # type: ignore[import-untyped]  # it has no a
 )
 from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # it has no annotations
 
-from heliograph._util.hosts import is_loopback, reachable
+from heliograph._util.hosts import format_address, is_loopback, reachable
 from heliograph.apps.asgi_server import HttpServer, Receive, Scope, Send, in_thread, respond
 from heliograph.apps.collect.bodies import BodyError, TruncatedBodyError, decompress_body, read_body
 from heliograph.apps.collect.decoding import Encoding, MalformedError, success_response_body
@@ -139,7 +139,7 @@ class OtlpHttpServer:
             serving = in_thread(self._server, "heliograph-collect-http")
             self._loop = self._exit_stack.enter_context(serving)
         except OSError as error:
-            where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+            where = format_address(host, port)
             msg = f"can't listen for HTTP at {where}: {error.strerror}"
             raise OSError(error.errno, msg) from error
         self.port: int = self._server.port or 0

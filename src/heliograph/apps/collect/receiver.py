@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Self
 
-from heliograph._util.hosts import is_host, is_loopback
+from heliograph._util.hosts import format_address, is_host, is_loopback, split_address
 from heliograph.apps.collect.bodies import MAX_BODY
 from heliograph.apps.collect.http_server import Origins, OtlpHttpServer
 from heliograph.apps.collect.intake import Intake
@@ -48,19 +48,14 @@ class Address:
         if "://" in text:
             msg = f"invalid address {text!r}: expected host:port, not a URL"
             raise ValueError(msg)
-        host, colon, digits = text.rpartition(":")
-        if not text.isdigit() and (not colon or digits.endswith("]")):
-            host, digits = text, str(port)
-        if host.startswith("[") and host.endswith("]"):
-            host = host[1:-1]
-        elif ":" in host:
+        if text.count(":") > 1 and not text.startswith("["):
             msg = f"invalid address {text!r}: put an IPv6 address in brackets: [::1]:{port}"
             raise ValueError(msg)
-        usable = not host or is_host(host)
-        if not (usable and digits.isascii() and digits.isdigit() and int(digits) < 2**16):
+        host, chosen_port = split_address(f":{text}" if text.isdigit() else text, port)
+        if (host and not is_host(host)) or chosen_port >= 2**16:
             msg = f"invalid address {text!r}: expected host:port, such as 127.0.0.1:{port}"
             raise ValueError(msg)
-        return cls(host or "127.0.0.1", int(digits))
+        return cls(host or "127.0.0.1", chosen_port)
 
     @property
     def loopback(self) -> bool:
@@ -68,7 +63,7 @@ class Address:
         return is_loopback(self.host)
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return format_address(self.host, self.port)
 
 
 class Receiver:

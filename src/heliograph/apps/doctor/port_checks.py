@@ -9,8 +9,9 @@ from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final
 
+from heliograph._util.hosts import split_address
 from heliograph.apps.doctor.findings import Finding, unchecked
-from heliograph.apps.doctor.running_gateway import GatewayStatus, split_address
+from heliograph.apps.doctor.running_gateway import GatewayStatus
 from heliograph.apps.gateway.fingerprints import Listener, list_listeners
 from heliograph.erlang.errors import reason_of
 

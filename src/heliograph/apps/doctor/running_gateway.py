@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from heliograph._util.hosts import reachable
+from heliograph._util.hosts import reachable, split_address
 
 if TYPE_CHECKING:
     from heliograph.apps.gateway import GatewayConfig
@@ -99,9 +99,3 @@ def _parse_status(document: Mapping[str, Any], config: GatewayConfig) -> Gateway
         exports=document.get("export", {}),
         disk_buffer=document.get("disk_buffer", {}),
     )
-
-
-def split_address(address: str) -> tuple[str, int]:
-    """Return the host and the port of a listen address."""
-    host, _, port = address.rpartition(":")
-    return host.strip("[]"), int(port)

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 import anyio
 
-from heliograph._util.hosts import is_host
+from heliograph._util.hosts import format_address, is_host
 from heliograph._util.import_errors import install_hint
 from heliograph._util.name_lookup import addresses
 from heliograph.partisan.addresses import parse_address
@@ -72,7 +72,7 @@ class DnsSource(Source):
         hosts = await self._client.hosts(self.name, self.family)
         return [
             Found(
-                _format_address(host, self.port),
+                format_address(host, self.port),
                 None if self._node is None else f"{self._node}@{host}",
             )
             for host in hosts
@@ -112,7 +112,7 @@ class SrvSource(Source):
 
     async def _resolve_target(self, target: str, ports: list[int]) -> list[str]:
         hosts = await self._client.hosts(target, "any")
-        return [_format_address(host, port) for host in hosts for port in ports]
+        return [format_address(host, port) for host in hosts for port in ports]
 
 
 async def _merge_lookups(lookups: Sequence[Callable[[], Awaitable[list[str]]]]) -> list[str]:
@@ -145,10 +145,6 @@ async def _merge_lookups(lookups: Sequence[Callable[[], Awaitable[list[str]]]]) 
     if failures:
         raise failures[min(failures)]
     raise TimeoutError("the DNS lookup timed out")
-
-
-def _format_address(host: str, port: int) -> str:
-    return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
 class _DnsClient:

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import TYPE_CHECKING, Final
 
+from heliograph._util.hosts import split_address
 from heliograph.partisan.transport.tls import Tls, certified_names
 from heliograph.partisan.wire.messages import ClientHello, Message
 
@@ -93,4 +94,5 @@ class AdmissionControl:
 
 def peer_host(link: Link) -> str:
     """Return the IP address of a link's peer."""
-    return link.peer_addr.rpartition(":")[0].strip("[]")
+    host, _ = split_address(link.peer_addr)
+    return host

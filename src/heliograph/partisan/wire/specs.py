@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final
 
+from heliograph._util.hosts import format_address
 from heliograph.erlang.terms import Atom, Term, exact
 
 _NAME: Final = Atom("name")
@@ -41,7 +42,7 @@ class ListenAddr:
             raise ValueError(f"port must be between 1 and 65535, got {self.port}")
 
     def __str__(self) -> str:
-        return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+        return format_address(self.host, self.port)
 
     def term(self) -> Term:
         """Return the address in wire format: `#{ip => {127,0,0,1},port => 10200}`."""

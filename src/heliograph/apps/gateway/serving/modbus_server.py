@@ -12,6 +12,7 @@ from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
 
+from heliograph._util.hosts import split_address
 from heliograph.apps.gateway.events import (
     CLIENT_CONNECTED,
     CLIENT_DISCONNECTED,
@@ -155,9 +156,9 @@ class ModbusServer:
     async def listen(self) -> OSError | None:
         """Start listening unless already doing so or closed. Return the error if that fails."""
         if self._server is None and not self._closed:
-            host, _, port = self.listens.rpartition(":")
+            host, port = split_address(self.listens)
             try:
-                self._server = await asyncio.start_server(self._serve, host.strip("[]"), int(port))
+                self._server = await asyncio.start_server(self._serve, host, port)
             except OSError as failure:
                 return failure
         if self._closed:  # possibly while the address was being resolved
