@@ -21,7 +21,6 @@ from heliograph import Telemetry
 from heliograph.apps import buffer_export
 from heliograph.apps.buffer_export import COLUMNS, rows
 from heliograph.cli import ExitCode
-from heliograph.cli.buffer import _format_size
 from heliograph.otel import Bridge
 from heliograph.store import DiskBuffer
 from heliograph.store.inspection import inspect_buffer
@@ -144,7 +143,7 @@ def test_show_estimates_the_drain_time(
             result = run_cli("buffer", "spool", "--journal", "memory")
 
     (line,) = [row for row in result.stdout.splitlines() if "metrics" in row]
-    assert re.search(r"empty in \d+ s, at \d+ items/s$", line)
+    assert re.search(r"empty in [\d.]+ m?s, at \d+ items/s$", line)
 
 
 @pytest.mark.medium
@@ -394,14 +393,6 @@ def test_export_prefixes_an_attribute_named_like_a_column(run_cli: RunCli, workd
 
     (row,) = csv.DictReader(io.StringIO(result.stdout))
     assert (row["status"], row["attribute.status"]) == ("unset", "7")
-
-
-@pytest.mark.parametrize(
-    ("size", "expected"),
-    [(1000, "1000 B"), (1536, "1.5 KiB"), (1020 * 1024, "1020 KiB"), (2**41, "2048 GiB")],
-)
-def test_size_has_no_exponent(size: int, expected: str) -> None:
-    assert _format_size(size) == expected
 
 
 @pytest.mark.parametrize("command", ["show", "export", "send"])

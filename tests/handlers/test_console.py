@@ -19,8 +19,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph import Error, Ok, Telemetry
+from heliograph._util.formatting import format_duration
 from heliograph.handlers import Console, console_line
-from heliograph.handlers.readable_values import duration
 from heliograph.modboss import UnreachableError
 from heliograph.testing import frozen_clock
 
@@ -180,12 +180,12 @@ class TestDurations:
         ],
     )
     def test_duration_is_scaled_to_a_readable_unit(self, nanoseconds: int, expected: str) -> None:
-        assert duration(nanoseconds) == expected
+        assert format_duration(nanoseconds) == expected
 
     @pytest.mark.medium
     @given(st.integers(1000, 59_949_999_999))
     def test_duration_has_three_significant_digits(self, nanoseconds: int) -> None:
-        number, unit = duration(nanoseconds).split(" ")
+        number, unit = format_duration(nanoseconds).split(" ")
         assert len(number.replace(".", "")) == 3
         size = {"µs": 1e3, "ms": 1e6, "s": 1e9}[unit]
         assert float(number) * size == pytest.approx(nanoseconds, rel=0.0051)

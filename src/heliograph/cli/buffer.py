@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 from click.core import ParameterSource
 
+from heliograph._util.formatting import format_duration, format_size
 from heliograph.cli.exit_codes import ExitCode
 from heliograph.cli.output import Output, json_option, plural
 
@@ -117,7 +118,7 @@ def _print_table(output: Output, summaries: Iterable[Mapping[str, Any]]) -> None
                 str(summary["store"]),
                 signal,
                 f"{waiting['items']:,}",
-                _format_size(waiting["size"]),
+                format_size(waiting["size"]),
                 waiting["since"],
                 waiting["state"],
             )
@@ -187,7 +188,7 @@ def _summarize(store: Contents, earlier: Contents | None) -> dict[str, Any]:
         else:
             speed = (earlier.waiting[signal].items - backlog.items) / _SAMPLE_INTERVAL_S
             seconds = round(backlog.items / speed, 1)
-            state = f"empty in {_format_duration(seconds)}, at {speed:,.0f} items/s"
+            state = f"empty in {format_duration(seconds * 1e9)}, at {speed:,.0f} items/s"
         oldest = datetime.fromtimestamp(backlog.since / 1e9, UTC).isoformat(timespec="seconds")
         waiting[signal] = {
             "items": backlog.items,
@@ -202,22 +203,6 @@ def _summarize(store: Contents, earlier: Contents | None) -> dict[str, Any]:
         "waiting": waiting,
         "refused": store.refused,
     }
-
-
-def _format_size(size: float) -> str:
-    units = ["B", "KiB", "MiB", "GiB"]
-    while size >= 1024 and len(units) > 1:
-        size /= 1024
-        del units[0]
-    # Three significant digits would print 1,000 and above with an exponent.
-    return f"{size:.3g} {units[0]}" if size < 100 else f"{size:.0f} {units[0]}"
-
-
-def _format_duration(seconds: float) -> str:
-    if seconds < 90:
-        return f"{seconds:.0f} s"
-    minutes = round(seconds / 60)
-    return f"{minutes} min" if minutes < 90 else f"{minutes / 60:.1f} h"
 
 
 @buffer.command(

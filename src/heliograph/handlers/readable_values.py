@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from heliograph import Error, Ok
+from heliograph._util.formatting import format_duration
 from heliograph.handlers.catalog_traits import Traits
 from heliograph.plain import Plain, rendered
 
@@ -39,7 +40,7 @@ def _format_measurement(
     value: Plain, unit: str | None, plain_metadata: Mapping[str, Plain], gap: str
 ) -> str:
     if unit == "ns" and type(value) is int:
-        return duration(value).replace(" ", gap)
+        return format_duration(value).replace(" ", gap)
     if unit == _DYNAMIC_UNIT:
         unit = str(plain_metadata.get(_UNIT_KEY, _DYNAMIC_UNIT))
     text = rendered(value)
@@ -105,23 +106,3 @@ def _format_item(value: Plain) -> str:
     if isinstance(value, list | dict):
         return f"({_format_collection(value)})"
     return value if isinstance(value, str) else rendered(value)
-
-
-def duration(nanoseconds: int) -> str:
-    """Format nanoseconds in a readable unit, such as `850 ns`, `7.20 ms` or `2 min 03 s`."""
-    sign = "-" if nanoseconds < 0 else ""
-    amount = abs(nanoseconds)
-    if amount < 1000:
-        return f"{sign}{amount} ns"
-    for unit, size in (("µs", 1_000), ("ms", 1_000_000), ("s", 1_000_000_000)):
-        # Use three significant digits. A value that would round to 1000 moves to the next unit.
-        if amount < 999.5 * size and not (unit == "s" and amount >= 59.95 * size):
-            value = amount / size
-            digits = 2 if value < 9.995 else 1 if value < 99.95 else 0
-            return f"{sign}{value:.{digits}f} {unit}"
-    seconds = (amount + 500_000_000) // 1_000_000_000
-    minutes, seconds = divmod(seconds, 60)
-    if minutes < 60:
-        return f"{sign}{minutes} min {seconds:02d} s"
-    hours, minutes = divmod(minutes, 60)
-    return f"{sign}{hours} h {minutes:02d} min"

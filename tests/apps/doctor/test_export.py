@@ -93,7 +93,7 @@ class TestDiskBuffer:
         (finding,) = diagnose(tmp_path, "store", otlp=otlp)
 
         assert (finding.status, finding.subject) == ("ok", str(tmp_path / "gateway.kept"))
-        assert " free, buffer limit 2.0 GB" in finding.text
+        assert " free, buffer limit 2 GB" in finding.text
         assert not (tmp_path / "gateway.kept").exists()
 
     def test_file_in_place_of_the_directory_fails(self, tmp_path: Path, otlp) -> None:

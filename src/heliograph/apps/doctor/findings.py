@@ -14,6 +14,8 @@ import time
 from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
+from heliograph._util.formatting import format_duration
+
 Status: TypeAlias = Literal["ok", "absent", "failed"]
 """`absent` marks a missing optional part, a warning, or a check that couldn't be completed."""
 
@@ -56,4 +58,4 @@ def one_line(error: BaseException) -> str:
 
 def format_elapsed(started_at: float) -> str:
     """Format the time since a reading of the monotonic clock."""
-    return f"{1000 * (time.monotonic() - started_at):.0f} ms"
+    return format_duration((time.monotonic() - started_at) * 1e9)
