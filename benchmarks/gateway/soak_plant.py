@@ -23,8 +23,8 @@ from heliograph.modboss.virtual import (
     Corrupt,
     Cut,
     Delay,
-    Fault,
     Garbage,
+    InjectedFault,
     Refuse,
     Reset,
     Silence,
@@ -34,7 +34,7 @@ from heliograph.modboss.virtual import (
 )
 
 SCHEMA_FILE = "soak.yaml"
-FAULTS: dict[str, Fault] = {
+FAULTS: dict[str, InjectedFault] = {
     "busy": Refuse(6),
     "broken": Refuse(4),
     "silent": Silence(),

@@ -92,7 +92,7 @@ class SimulatedMeter(virtual.VirtualDevice):
     def __init__(
         self,
         unit: int,
-        quirks: Sequence[virtual.Fault],
+        quirks: Sequence[virtual.InjectedFault],
         unreadable: str | None,
         resembles_echo: bool,
     ) -> None:
@@ -114,7 +114,7 @@ class SimulatedMeter(virtual.VirtualDevice):
             faults = (*faults, virtual.Silence())
         return request, faults, write_rules
 
-    def add_fault(self, faults: Sequence[virtual.Fault], **conditions) -> virtual.Rule:
+    def add_fault(self, faults: Sequence[virtual.InjectedFault], **conditions) -> virtual.Rule:
         rule = self._inject_with_quirks(faults, **conditions)
         self._fault_rules.append(rule)
         return rule
@@ -129,7 +129,9 @@ class SimulatedMeter(virtual.VirtualDevice):
             return range(FIRST_ENERGY, self["energy"])
         return [self._initial[name], *(value for key, value in self.written if key == name)]
 
-    def _inject_with_quirks(self, faults: Sequence[virtual.Fault], **conditions) -> virtual.Rule:
+    def _inject_with_quirks(
+        self, faults: Sequence[virtual.InjectedFault], **conditions
+    ) -> virtual.Rule:
         by_type = {type(fault): fault for fault in [*self._quirks, *faults]}
         rule = self.inject(*by_type.values(), **conditions)
         if self._quirk_rule:

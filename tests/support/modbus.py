@@ -30,7 +30,7 @@ from typing import Any, NamedTuple, TypeAlias, TypeVar, get_args
 from unittest.mock import patch
 
 from heliograph.modboss import Schema, Tls, Transport
-from heliograph.modboss.virtual import Fault, VirtualDevice, VirtualServer
+from heliograph.modboss.virtual import InjectedFault, VirtualDevice, VirtualServer
 from heliograph.modboss.virtual.request_log import FUNCTIONS
 from heliograph.modboss.virtual.server import Over
 from heliograph.modboss.virtual.virtual_device import Admission
@@ -44,7 +44,7 @@ TRANSPORTS: tuple[Over, ...] = get_args(Over)
 
 TLS_HOSTNAME = "plc.example"
 
-ResponsePart: TypeAlias = Fault | list[int] | Mapping[str, Any]
+ResponsePart: TypeAlias = InjectedFault | list[int] | Mapping[str, Any]
 Response: TypeAlias = ResponsePart | tuple[ResponsePart, ...] | None
 """How to respond to one request. Values remain stored for the requests that follow.
 
@@ -88,7 +88,7 @@ class ScriptedDevice(VirtualDevice):
         response = self.responses.popleft() if self.responses else None
         faults = []
         for part in response if isinstance(response, tuple) else (response,):
-            if isinstance(part, Fault):
+            if isinstance(part, InjectedFault):
                 faults.append(part)
             elif isinstance(part, Mapping):
                 for name, value in part.items():

@@ -15,8 +15,8 @@ from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.virtual import (
     Close,
     Early,
-    Fault,
     Garbage,
+    InjectedFault,
     Refuse,
     Silence,
     VirtualDevice,
@@ -194,7 +194,9 @@ def test_json_keys_are_documented(
 
 
 @pytest.mark.parametrize("fault", [Close(answered=True), Early(0.2)], ids=["closes", "slow_start"])
-def test_scan_finds_every_unit_despite_lost_connections(run_cli: RunCli, fault: Fault) -> None:
+def test_scan_finds_every_unit_despite_lost_connections(
+    run_cli: RunCli, fault: InjectedFault
+) -> None:
     devices = [VirtualDevice(raw={"holding_register": {0: 0}}, unit=unit) for unit in range(1, 5)]
     for device in devices:
         device.inject(fault)

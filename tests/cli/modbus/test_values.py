@@ -22,8 +22,8 @@ from heliograph.modboss.virtual import (
     Cut,
     Delay,
     Early,
-    Fault,
     Garbage,
+    InjectedFault,
     Refuse,
     Reset,
     RevertAfter,
@@ -174,7 +174,7 @@ def test_invalid_script_is_rejected(text: str) -> None:
         ("reset", Reset()),
     ],
 )
-def test_fault_keywords_are_parsed(text: str, fault: Fault) -> None:
+def test_fault_keywords_are_parsed(text: str, fault: InjectedFault) -> None:
     assert parse_fault(text) == ((fault,), {})
 
 

@@ -24,7 +24,7 @@ from heliograph.modboss import (
 )
 from heliograph.modboss.virtual import (
     Close,
-    Fault,
+    InjectedFault,
     Refuse,
     Reset,
     Silence,
@@ -317,7 +317,7 @@ def test_forget_can_keep_unresponsive_registers() -> None:
 )
 @virtual_time
 async def test_polling_skips_an_unresponsive_range_and_reports_it_once(
-    fault: Fault, reason: str
+    fault: InjectedFault, reason: str
 ) -> None:
     small = build_schema(6)
     virtual = VirtualDevice(small, {f"n{address}": address for address in range(6)})

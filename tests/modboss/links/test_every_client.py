@@ -130,7 +130,7 @@ async def test_late_confirmation_does_not_confirm_the_next_write(kind: str, rout
     ids=lambda fault: type(fault).__name__,
 )
 @virtual_time
-async def test_fault_fails_one_request(kind: str, over: Any, fault: virtual.Fault) -> None:
+async def test_fault_fails_one_request(kind: str, over: Any, fault: virtual.InjectedFault) -> None:
     async with (
         scripted_server(fault, over=over, timeout=TIMEOUT_S) as server,
         open_client(kind, server.transport) as client,

@@ -26,8 +26,8 @@ from heliograph.modboss.virtual import (
     Corrupt,
     Cut,
     Delay,
-    Fault,
     Garbage,
+    InjectedFault,
     Reset,
     Silence,
     VirtualDevice,
@@ -147,7 +147,7 @@ async def test_cancelled_request_leaves_the_link_usable(over: Over) -> None:
 @pytest.mark.parametrize(("fault", "end"), [(Close(), "ended"), (Reset(), "reset")], ids=repr)
 @real_time
 async def test_lost_connection_fails_the_request_immediately(
-    fault: Fault, end: str, over: Over
+    fault: InjectedFault, end: str, over: Over
 ) -> None:
     with capture("modboss.link.**") as events:
         async with FakeModbusServer(over=over) as server, Link(server.transport) as link:
@@ -178,7 +178,7 @@ async def test_lost_connection_fails_the_request_immediately(
 @virtual_time
 async def test_corrupt_response_is_not_reported_as_a_timeout(over: Over) -> None:
     if over == "udp":
-        fault: Fault = Garbage()  # MBAP has no checksum that would reveal a corrupt byte
+        fault: InjectedFault = Garbage()  # MBAP has no checksum that would reveal a corrupt byte
     elif over in {"tcp", "tls"}:
         fault = Garbage()
     else:

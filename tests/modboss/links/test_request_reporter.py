@@ -10,7 +10,7 @@ from contextlib import asynccontextmanager, suppress
 import pytest
 
 from heliograph.modboss import AsyncDevice, Device, DeviceError, Link, Schema, holding_register
-from heliograph.modboss.virtual import Close, Delay, Fault, Refuse, Silence, VirtualDevice
+from heliograph.modboss.virtual import Close, Delay, InjectedFault, Refuse, Silence, VirtualDevice
 from heliograph.modboss.virtual.server import Over
 from heliograph.testing import Captured, capture
 from tests.support.modbus import FakeModbusServer, scripted_server
@@ -25,7 +25,7 @@ class Tank(Schema):
 
 @asynccontextmanager
 async def shared_link(
-    *faults: Fault | None, over: Over = "tcp"
+    *faults: InjectedFault | None, over: Over = "tcp"
 ) -> AsyncIterator[list[AsyncDevice[Tank]]]:
     """Yield a device for each fault, with unit IDs from 1. None is a healthy unit."""
     units = []
@@ -83,7 +83,7 @@ def response_times(events: Captured) -> dict[int, float]:
 )
 @virtual_time
 async def test_failure_names_only_the_faulty_unit(
-    over: Over, fault: Fault, reason: str, responding_units: set[int]
+    over: Over, fault: InjectedFault, reason: str, responding_units: set[int]
 ) -> None:
     with capture("modboss.**") as events:
         async with shared_link(None, fault, None, over=over) as devices:

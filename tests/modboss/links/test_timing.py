@@ -34,7 +34,7 @@ from heliograph.modboss.virtual import (
     Close,
     Delay,
     Early,
-    Fault,
+    InjectedFault,
     VirtualDevice,
     VirtualServer,
     WrongTransaction,
@@ -341,7 +341,7 @@ async def test_broadcast_is_followed_by_the_turnaround_delay(route: str) -> None
     ids=repr,
 )
 @virtual_time
-async def test_link_handles_simulated_quirks(quirk: Fault) -> None:
+async def test_link_handles_simulated_quirks(quirk: InjectedFault) -> None:
     virtual = VirtualDevice(Inverter, VALUES)
     virtual.inject(quirk)
     unanswered = quirk == WrongTransaction(number=65535)

@@ -13,7 +13,7 @@ from heliograph.modboss.virtual import (
     Corrupt,
     Cut,
     Delay,
-    Fault,
+    InjectedFault,
     Refuse,
     Silence,
     WrongCount,
@@ -31,7 +31,7 @@ def meet(
     *,
     object_type: ObjectType = "holding_register",
     writes: bool = False,
-) -> tuple[Fault, ...]:
+) -> tuple[InjectedFault, ...]:
     return plan.meet(object_type, address, count, writes=writes)
 
 

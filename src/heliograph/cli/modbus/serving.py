@@ -24,7 +24,7 @@ from heliograph.cli.output import JSON_VERSION, Output, json_option, plural
 if TYPE_CHECKING:
     import ssl
 
-    from heliograph.modboss.virtual import Fault, Request, VirtualDevice, VirtualServer
+    from heliograph.modboss.virtual import InjectedFault, Request, VirtualDevice, VirtualServer
 
 _PORT: Final = click.IntRange(0, 65535)
 _PEM_FILE: Final = click.Path(exists=True, dir_okay=False)
@@ -256,7 +256,7 @@ _EXCEPTION_CODES: Final = {
 _CLAUSE: Final = re.compile(r"\s+(for|on|at|every|times|if)\s+(\S+)")
 
 
-def parse_fault(text: str) -> tuple[tuple[Fault, ...], dict[str, Any]]:
+def parse_fault(text: str) -> tuple[tuple[InjectedFault, ...], dict[str, Any]]:
     """Parse a `--fault` value into the arguments of `VirtualDevice.inject`.
 
     The syntax is `KIND[=VALUE][+KIND...]`, followed by any of `for NAME,...`, `on reads`,
@@ -292,11 +292,11 @@ def parse_fault(text: str) -> tuple[tuple[Fault, ...], dict[str, Any]]:
     return tuple(_parse_kind(text, kind) for kind in kinds.split("+")), conditions
 
 
-def _parse_kind(text: str, kind: str) -> Fault:
+def _parse_kind(text: str, kind: str) -> InjectedFault:
     from heliograph.modboss import virtual
 
     name, equals, value = kind.partition("=")
-    factories: dict[str, tuple[Callable[..., Fault], Any]] = {
+    factories: dict[str, tuple[Callable[..., InjectedFault], Any]] = {
         "refuse": (
             virtual.Refuse,
             lambda code: _EXCEPTION_CODES.get(code) or _parse_number(text, code, int),

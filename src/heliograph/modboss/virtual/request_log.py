@@ -8,7 +8,7 @@ from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from heliograph.modboss.object_types import ObjectType
-from heliograph.modboss.virtual.injected_faults import Fault
+from heliograph.modboss.virtual.injected_faults import InjectedFault
 
 
 class Function(NamedTuple):
@@ -57,7 +57,7 @@ class Request:
     """The values to write (one per address), the two masks of a mask write, or None for a read."""
     at: float
     """The arrival time in seconds since the device started serving, on the device's clock."""
-    faults: tuple[Fault, ...]
+    faults: tuple[InjectedFault, ...]
     """The injected faults."""
     refused: int | None
     """The exception code of the response, or None for a normal response."""

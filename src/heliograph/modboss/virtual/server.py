@@ -13,7 +13,7 @@ from typing import Any, Final, Literal, Self, TypeAlias
 from heliograph.modboss.object_types import ObjectType
 from heliograph.modboss.transports import Framing, RtuOverTcp, Serial, Tcp, Tls, Transport, Udp
 from heliograph.modboss.virtual import server_connections
-from heliograph.modboss.virtual.injected_faults import Fault, FaultPlan, Rule
+from heliograph.modboss.virtual.injected_faults import FaultPlan, InjectedFault, Rule
 from heliograph.modboss.virtual.serial_line import NullModem
 from heliograph.modboss.virtual.virtual_device import VirtualDevice
 
@@ -169,7 +169,7 @@ class VirtualServer:
 
     def inject(
         self,
-        *faults: Fault,
+        *faults: InjectedFault,
         object_type: ObjectType | None = None,
         addresses: int | range | Collection[int] | None = None,
         count: int | Container[int] | None = None,

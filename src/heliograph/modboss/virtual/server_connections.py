@@ -35,9 +35,9 @@ from heliograph.modboss.virtual.injected_faults import (
     Cut,
     Delay,
     Early,
-    Fault,
     FaultPlan,
     Garbage,
+    InjectedFault,
     Reset,
     Rule,
     Silence,
@@ -263,7 +263,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
 
     def _execute_on_device(
         self, pdu: bytes, device: VirtualDevice
-    ) -> tuple[bytes, tuple[Fault, ...]]:
+    ) -> tuple[bytes, tuple[InjectedFault, ...]]:
         """Execute a request on a device, and return the response PDU and the faults to inject."""
         try:
             parsed = parse(pdu) if pdu[0] in FUNCTIONS else ParsedRequest()
@@ -293,7 +293,7 @@ class _ClientConnection(asyncio.Protocol, asyncio.DatagramProtocol):
         request: Frame,
         response: bytes,
         addr: Any,
-        faults: Mapping[type[Fault], Fault] | None = None,
+        faults: Mapping[type[InjectedFault], InjectedFault] | None = None,
     ) -> None:
         faults = faults or {}
         unit = request.unit
