@@ -242,3 +242,15 @@ def test_tls_option_without_tls_is_a_usage_error(run_cli: RunCli, option: str) -
 
     assert result.exit_code == ExitCode.USAGE
     assert "--cert" in result.stderr
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("text", ["AB12", "20240117"])
+def test_ascii_input_register_is_set_to_text(tmp_path: Path, text: str) -> None:
+    schema = tmp_path / "meter.yaml"
+    schema.write_text("input_registers: {serial: {address: 0, codec: ascii, count: 4}}")
+    with (
+        serving("--schema", str(schema), "--port", "0", "--set", f"serial={text}") as server,
+        Device(load_schema(str(schema)), transport_from_url(server.url), 1) as device,
+    ):
+        assert device.read(["serial"]) == {"serial": text}

@@ -110,7 +110,7 @@ def _create_device(
     from heliograph.modboss.schemas.value_parsing import parse_for_mapping
     from heliograph.modboss.snapshot import Snapshot
     from heliograph.modboss.virtual import VirtualDevice
-    from heliograph.modboss.virtual.virtual_device import dependency_rank
+    from heliograph.modboss.virtual.virtual_device import as_encodable, dependency_rank
 
     schema_type = load_schema(schema) if schema is not None else None
     if (schema or "").lower() == "sunspec":
@@ -132,7 +132,7 @@ def _create_device(
     for name, text in sorted(pairs, key=lambda pair: ranks.get(pair[0], 0)):
         script = parse_script(text)
         if script is None and name in mappings:
-            device[name] = parse_for_mapping(mappings[name], text)
+            device[name] = parse_for_mapping(as_encodable(mappings[name]), text)
             continue
         try:
             device[name] = script
