@@ -31,7 +31,7 @@ def test_healthy_plant_needs_no_attention(chromium: Browser) -> None:
         assert page.text("#verdict").split("\n") == [
             "All 3 devices are responding",
             "",
-            "No alarms. All values have been delivered.",
+            "No alarms. Exports are being delivered.",
         ]
         assert page.count("#needs") == 0
         assert page.do("document.title") == "dairy north"
@@ -224,16 +224,17 @@ def test_cluster_shows_device_assignments_and_down_gateways(chromium: Browser) -
         assert page.text(".card.elsewhere .main").startswith("was ")
         assert page.text(".card.ok .by") == "g1"
 
-        assert page.text("#story").strip() == "g2 was killed."
+        assert page.text("#told") == "g2 was killed."
         state["story"] = {"text": "All 10 checks passed.", "done": 1, "ended": True}
         page.wait("document.querySelector('#state').textContent === 'ended'")
-        assert (page.text("#story").strip(), page.count(".card")) == ("All 10 checks passed.", 6)
+        assert (page.text("#told"), page.count(".card")) == ("All 10 checks passed.", 6)
         assert page.errors == []
 
         page.call("Network.enable")
         page.call("Network.setBlockedURLs", {"urls": ["*"]})  # as when the demo has exited
         page.wait("document.querySelector('#state').title")
-        assert (page.text("#state"), page.count("#lost")) == ("ended", 0)
+        assert page.text("#state") == "ended"
+        assert "not responding" not in page.text("#lost")
 
 
 def test_delivery_summary_depends_on_every_gateway(chromium: Browser) -> None:
@@ -452,7 +453,7 @@ async def test_real_gateway_shows_a_disabled_device_and_long_integers(
             assert "1 turned off" in page.text("#verdict")
             assert "twin is turned off" in page.text("#needs")
             assert "1234567890123456" in page.text("body")
-            assert "1,234,567,890,123" in page.text("body")
+            assert "1234567890123" in page.text("body").split()
             assert page.errors == []
 
     async with serve_device(tmp_path, schema, values) as (_, document):

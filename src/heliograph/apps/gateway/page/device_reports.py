@@ -27,6 +27,7 @@ from heliograph.apps.gateway.page.traffic import STALE_AFTER_S
 from heliograph.apps.gateway.page.value_layout import ValueLayout
 from heliograph.modboss.errors import WrongCountError
 from heliograph.modboss.faults import CorruptReplyError, DesyncError, ExceptionReplyError
+from heliograph.plain import single
 
 if TYPE_CHECKING:
     from heliograph.apps.gateway.alarms import AlarmWatch
@@ -124,15 +125,15 @@ class DeviceReports:
             entry["doubted_since"] = to_ms(status.doubts_since)
         if (problem := self.slow_lines.get(str(device.transport))) is not None:
             entry["slow"] = str(problem).removeprefix("too slow: ")
-        entry["values"] = self._describe_values(device, status, detailed=detailed)
+        entry.update(self._describe_values(device, status, detailed=detailed))
         if detailed:
             entry["tries"] = self._event_stats.recent_attempts(address)
         return {**entry, **self._event_stats.requests(address)}
 
     def _describe_values(
         self, device: DeviceConfig, status: Status, *, detailed: bool
-    ) -> list[ValueEntry]:
-        """Return a device's values, most important first.
+    ) -> DeviceEntry:
+        """Return a device's `values`, most important first, and its `value_count`.
 
         Unless `detailed` is true, return only the first few, plus any that are in alarm or missing.
         """
@@ -144,7 +145,7 @@ class DeviceReports:
         missing = {
             name: absence
             for name, absence in status.missing.items()
-            if (absence.reported or name in device.limits) and not device.sleeps
+            if absence.reported or absence.deferred or name in device.limits
         }
         in_alarm = {
             alarm.mapping for alarm in self._alarm_watch.alarms if alarm.device == device.name
@@ -154,6 +155,7 @@ class DeviceReports:
         names = layout.order(
             (name for group in groups for name in group.names if name in reportable), device.limits
         )
+        value_count = len(names)
         if not detailed:
             urgent = [
                 name for name in names[OVERVIEW_VALUES:] if name in in_alarm or name in missing
@@ -189,7 +191,7 @@ class DeviceReports:
                 entry["missing"] = missing[name].reason
                 entry["since"] = to_ms(missing[name].since)
             entries.append(entry)
-        return entries
+        return {"values": entries, "value_count": value_count}
 
     def _layout(self, device: DeviceConfig) -> ValueLayout:
         # Prefer the polled device's schema, because a SunSpec device's changes once it is read.
@@ -344,6 +346,8 @@ def _to_json(mapping: modboss.Mapping, value: object) -> float | bool | str | No
         return str(value)
     number = to_finite_float(value)
     if number is not None:
+        if mapping.codec_name.startswith("float32"):
+            number = single(number)
         rounded = float(f"{number:.15g}")  # removes the rounding error of a scale factor
         return rounded if math.isfinite(rounded) else number  # the largest floats round to infinity
     return None if isinstance(value, float) else _to_text(mapping, value)

@@ -19,6 +19,8 @@ class ValueAttributes(TypedDict, total=False):
     label: str
     total: bool
     """Whether the value is a running total, such as an energy counter."""
+    coded: bool
+    """Whether the value is an enum or flags, whose limits apply to its raw number."""
     secondary: bool
     """Whether the value is a setting or a diagnostic."""
 
@@ -101,6 +103,8 @@ class DeviceEntry(RequestStats, total=False):
     moved: bool
     """Whether another gateway took over the device, and hasn't read it yet."""
     values: list[ValueEntry]
+    value_count: int
+    """The number of the device's values, of which `values` may only have some."""
     tries: list[Attempt]
     numbers: dict[str, float]
     """All numeric values, which a peer sends on request for the charts."""

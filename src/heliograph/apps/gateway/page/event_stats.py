@@ -133,11 +133,10 @@ class EventStats:
         self.file_problems = []
         if faults := metadata.get("faults"):
             about = "The changed configuration was rejected; the previous one is still in use"
-            problem = {
-                "part": "file",
-                "about": about,
-                "failure": " ".join(faults[:_MAX_CONFIG_ERRORS_SHOWN]),
-            }
+            failure = " ".join(faults[:_MAX_CONFIG_ERRORS_SHOWN])
+            if len(faults) > _MAX_CONFIG_ERRORS_SHOWN:
+                failure += f" The log has all {len(faults)} errors."
+            problem = {"part": "file", "about": about, "failure": failure}
             self.file_problems.append({**problem, "since": to_ms(time.time())})
 
     # -- Requests to devices ----------------------------------------------------------------------

@@ -314,11 +314,13 @@ class PageState:
             if alarm.device not in devices:
                 continue
             mapping = devices[alarm.device].schema.mappings.get(alarm.mapping)
+            limits = devices[alarm.device].limits.get(alarm.mapping)
             row = {
                 "device": alarm.device,
                 "value": alarm.mapping,
                 "side": alarm.side,
                 "limit": alarm.limit,
+                "hysteresis": 0 if limits is None else limits.hysteresis,
                 "now": alarm.value,
                 "unit": "" if mapping is None else mapping.unit or "",
                 "since": to_ms(alarm.since),

@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable
 from enum import IntEnum, auto
 from typing import TYPE_CHECKING, Final
 
+from heliograph.apps.gateway.config.alarm_limits import labels
 from heliograph.modboss.profiles.classification import classify, is_qualified, standard_names
 
 if TYPE_CHECKING:
@@ -52,6 +53,8 @@ class ValueLayout:
             quantity, kind = classify(name, mapping, mapping.unit)
             label = prefix.sub("", mapping.display_name or name)
             self._attributes[name] = {"label": label} if label != name else {}
+            if labels(mapping):
+                self._attributes[name]["coded"] = True
             if kind in {"total", "total_increasing"}:
                 self._attributes[name]["total"] = True
             if kind in _SECONDARY_KINDS:
@@ -90,7 +93,7 @@ class ValueLayout:
         return sorted(ranks, key=lambda name: (name not in limited, ranks[name]))
 
     def attributes(self, name: str) -> ValueAttributes:
-        """Return a value's `label` and its `total` and `secondary` flags, if it has them."""
+        """Return a value's `label` and its flags, such as `total`, if it has them."""
         return self._attributes.get(name, {})
 
 

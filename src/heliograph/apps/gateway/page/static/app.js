@@ -141,7 +141,7 @@ function deliverySummary() {
     );
     if (!allReported || !sending.every((destination) => destination.sent && !destination.lost && !destination.earlier))
         return "";
-    return `All values${plant.gateways.some((gateway) => gateway.state === "gone") ? " of the running gateways" : ""} have been delivered.`;
+    return `Exports${plant.gateways.some((gateway) => gateway.state === "gone") ? " of the running gateways" : ""} are being delivered.`;
 }
 
 function gatewaySummary() {
@@ -202,9 +202,15 @@ function statusSummary() {
     );
 }
 
+/** Replaces the summary, because neither good nor bad news can be confirmed without the gateway. */
+function outdatedSummary() {
+    const headline = `No current data for ${plural(plant.devices.length, "device")}`;
+    return h("section", { class: "verdict few", id: "verdict" }, h("div", {}, h("h1", { class: "big" }, headline)));
+}
+
 function overview() {
     return [
-        statusSummary(),
+        plant.isOutdated ? outdatedSummary() : statusSummary(),
         attentionPanel(attentionEntries(plant), plant.now, { expanded: view.attentionExpanded, expandButton }),
         devicesPanel(plant, view, searchInput("text", "Filter devices", "name, group, address, no response")),
         h(
@@ -242,10 +248,11 @@ function unknownDevicePage(name) {
 }
 
 function offlineNotice() {
+    const cause = demoBanner?.ended ? "The demo's gateways have stopped" : "The gateway is not responding";
     return h(
         "p",
         { class: "panel", id: "lost" },
-        `The gateway is not responding. Showing data from ${formatTime(plant.receivedAt, Date.now())}.`,
+        `${cause}. Showing data from ${formatTime(plant.receivedAt, Date.now())}.`,
     );
 }
 
@@ -265,7 +272,7 @@ function pageContent() {
 
 function title() {
     if (document.hidden) return plant.name; // a hidden page doesn't poll, so counts would go stale
-    if (isLost()) return `no response · ${plant.name}`;
+    if (plant.isOutdated) return `${demoBanner?.ended ? "ended" : "no response"} · ${plant.name}`;
     const failing = plant.count("failing");
     const alarms = plant.alarms.length;
     const implausible = plant.devices.filter(isImplausible).length;
@@ -284,7 +291,7 @@ function title() {
 
 function render() {
     if (plant === null) return;
-    patchChildren(at("main"), [isLost() && offlineNotice(), pageContent()].flat(Infinity).filter(Boolean));
+    patchChildren(at("main"), [plant.isOutdated && offlineNotice(), pageContent()].flat(Infinity).filter(Boolean));
     document.title = title();
     say(at("plant"), plant.shortName(plant.name));
     say(at("open-to"), plant.open_to ? `Open to ${plant.open_to}.` : "");
@@ -302,11 +309,13 @@ async function refreshState() {
     const state = await fetchState(selectedDeviceName());
     demoBanner = state.story;
     if (state.devices) plant = new Plant(state);
+    else if (plant) plant.isOutdated = true;
     return { connection: state.devices ? "live" : "waiting" };
 }
 
 function showConnectionState(connection, error) {
     const state = demoBanner?.ended ? "ended" : connection;
+    if (plant && connection === "lost") plant.isOutdated = true;
     at("story").hidden = !demoBanner;
     say(at("told"), demoBanner?.text ?? "");
     at("done").value = demoBanner?.done ?? 0;
@@ -350,7 +359,7 @@ addEventListener("keydown", (event) => {
 
 // Keep the displayed ages counting while the gateway is not responding.
 setInterval(() => {
-    if (["waiting", "lost"].includes(document.body.className) && !document.hidden) render();
+    if (["waiting", "lost", "ended"].includes(document.body.className) && !document.hidden) render();
 }, 1000);
 // Only update the title. This event also fires when the user leaves the page, and rendering would delay the next one.
 document.addEventListener("visibilitychange", () => {
@@ -363,5 +372,5 @@ const pollNow = poll(refreshState, ({ connection = "lost", error }) => {
     for (const timer of [...responseTimers.splice(0), demoTimer]) clearTimeout(timer);
     if (demoBanner && !demoBanner.ended && !error) demoTimer = setTimeout(pollNow, DEMO_POLL_INTERVAL_MS);
     if (plant && !at("main").hasChildNodes()) navigate();
-    else if (!demoBanner?.ended) render();
+    else render();
 });

@@ -5,38 +5,41 @@ import { sparkline } from "./sparkline.js";
 import { h, prose, walkable } from "./dom.js";
 import { plural, unit } from "./format.js";
 import { deviceLink, shortAddress, isImplausible } from "./plant.js";
-import { formatTime, formatCount, formatExact, label, formatWithUnit, formatValue } from "./value_format.js";
+import { formatTime, formatCount, formatExact, label, formatWithUnit, isDiscrete } from "./value_format.js";
 
 // The number of entries shown before the list is expanded.
 const COLLAPSED_ENTRIES = 6;
 // Below this utilization, a line isn't the cause of late polls.
 const MIN_SLOW_UTILIZATION = 0.5;
 
-function alarmEntries(plant) {
-    return plant.alarms.map((alarm) => {
-        const value = plant.devicesByName.get(alarm.device)?.values.find((candidate) => candidate.name === alarm.value);
-        // The alarm carries the value that raised it. Another gateway's report of the current value may be older.
-        const exceedsLimit =
-            typeof value?.value === "number" &&
-            (alarm.side === "above" ? value.value > alarm.limit : value.value < alarm.limit);
-        // Enums, flags and booleans arrive as labels, which only their gateway can compare with a limit.
-        const isLabel = value?.alarm && ["string", "boolean"].includes(typeof value.value);
-        const isCurrent =
-            (exceedsLimit || isLabel) &&
-            !value.missing &&
-            (value.current || plant.devicesByName.get(alarm.device).state === "ok");
-        const limit = `${formatExact(alarm.limit)} ${unit(alarm.unit)}`.trim();
-        return {
-            key: `alarm ${alarm.device} ${alarm.value} ${alarm.side}`,
-            chip: ["warn", "alarm"],
-            to: deviceLink(alarm.device),
-            value,
-            since: alarm.since,
-            what: `${alarm.device}: ${alarm.value} ${isCurrent ? "is" : "was"} ${isLabel ? formatValue(value) : formatExact(exceedsLimit ? value.value : alarm.now)} ${unit(alarm.unit)}`,
-            hint: `${alarm.side} its limit of ${limit}`,
-        };
-    });
+function alarmEntry(plant, alarm) {
+    const { side, limit, hysteresis = 0 } = alarm;
+    const device = plant.devicesByName.get(alarm.device);
+    const value = device?.values.find((candidate) => candidate.name === alarm.value);
+    const isBeyond = (number, threshold) => (side === "above" ? number > threshold : number < threshold);
+    const withUnit = (number) => `${formatExact(number, alarm.unit)} ${unit(alarm.unit)}`.trim();
+    const clearsAt = side === "above" ? limit - hysteresis : limit + hysteresis;
+    // Another gateway's report of the value may be older than the alarm, which then supplies the reading.
+    const holdsAlarm = typeof value?.value === "number" && isBeyond(value.value, clearsAt);
+    const reading = holdsAlarm ? value.value : alarm.now;
+    // Enums, flags and booleans arrive as labels, which only their gateway can compare with a limit.
+    const isLabel = value?.alarm && isDiscrete(value);
+    const isCurrent = (holdsAlarm || isLabel) && plant.isCurrent(device, value);
+    let hint = `${isBeyond(reading, limit) ? "" : "has been "}${side} its limit of ${withUnit(limit)}`;
+    if (hysteresis) hint += `; clears at ${withUnit(clearsAt)}`;
+    if (isLabel && (value.coded || typeof value.value === "boolean")) hint = "configured as an alarm state";
+    return {
+        key: `alarm ${alarm.device} ${alarm.value} ${side}`,
+        chip: ["warn", "alarm"],
+        to: deviceLink(alarm.device),
+        value,
+        since: alarm.since,
+        what: `${alarm.device}: ${value ? label(value) : alarm.value} ${isCurrent ? "is" : "was"} ${isLabel ? formatWithUnit(value) : withUnit(reading)}`,
+        hint,
+    };
 }
+
+const alarmEntries = (plant) => plant.alarms.map((alarm) => alarmEntry(plant, alarm));
 
 function unresponsiveLineEntry(line, unresponsive, deviceCount) {
     const shared = line.includes("/dev/")
@@ -216,9 +219,9 @@ function missingValueEntries(plant) {
             since: Math.min(...missing.map((value) => value.since)),
             what:
                 missing.length === 1
-                    ? `${name} has no value for ${first.name}`
-                    : `${name} is missing ${missing.length} values${formatNameList(missing.map((value) => value.name))}`,
-            hint: `${missing.length === 1 ? "" : `${first.name}: `}${first.missing}${missing.length < values.length ? "; its other values are available" : ""}`,
+                    ? `${name} has no value for ${label(first)}`
+                    : `${name} is missing ${missing.length} values${formatNameList(missing.map(label))}`,
+            hint: `${missing.length === 1 ? "" : `${label(first)}: `}${first.missing}${missing.length < values.length ? "; its other values are available" : ""}`,
         };
     });
 }
@@ -235,7 +238,7 @@ function implausibleEntries(plant) {
 }
 
 function outlierEntries(plant) {
-    return plant.outliers().map(({ device, typical, peerCount }) => {
+    return plant.outliers.map(({ device, typical, peerCount }) => {
         const [value] = device.values;
         return {
             key: `odd ${device.name}`,
@@ -268,7 +271,7 @@ function entryRow(entry, now) {
     const [color, chipText] = entry.chip;
     return h(
         "a",
-        { class: `need${chipText === "alarm" ? " alarm" : ""}`, href: entry.to, "data-key": entry.key },
+        { class: "need", href: entry.to, "data-key": entry.key },
         h("span", {}, h("span", { class: `chip ${color}` }, chipText)),
         h("span", { class: "what" }, entry.what, h("span", { class: "hint" }, prose(entry.hint))),
         h("span", { class: "gap" }, entry.value && sparkline(entry.value)),

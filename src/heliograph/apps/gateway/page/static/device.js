@@ -2,33 +2,43 @@
 // The device details view: a chart for each value, polling statistics and recent activity.
 
 import { sparkline } from "./sparkline.js";
-import { age, timeAxis, currentValue, wrappable } from "./devices.js";
+import { age, timeAxis, currentValue, omittedValuesNote, wrappable } from "./devices.js";
 import { h } from "./dom.js";
 import { duration, unit } from "./format.js";
 import { attentionEntries, attentionPanel } from "./attention.js";
 import { deviceLink } from "./plant.js";
 import { clientsPanel, panel, writesPanel } from "./traffic.js";
-import { formatAge, formatTime, formatNumber, formatExact, label, formatPercent, isDiscrete } from "./value_format.js";
+import {
+    formatAge,
+    formatTime,
+    formatNumber,
+    formatExact,
+    formatValue,
+    label,
+    formatPercent,
+    isDiscrete,
+} from "./value_format.js";
 
 // A device with more values than this gets a filter.
 const MAX_UNFILTERED_VALUES = 8;
 
 const isSet = (value) => value !== undefined && value !== null && value !== "";
 
+/** Describes the scale of a value's chart. The value may have left that range between two samples. */
+function describeSamples(value) {
+    const samples = value.curve.filter((point) => point !== null);
+    if (!samples.length || isDiscrete(value) || value.secondary) return "";
+    const [low, high] = [Math.min(...samples), Math.max(...samples)].map(formatNumber);
+    return low === high ? "" : `samples from ${low} to ${high} ${unit(value.unit)}`;
+}
+
 function valueRow(plant, device, value) {
-    const readings = value.curve.filter((point) => point !== null);
-    const extremes =
-        readings.length && !isDiscrete(value) && !value.secondary
-            ? [...new Set([Math.min(...readings), Math.max(...readings)].map(formatNumber))]
-            : [];
-    const range = extremes.length
-        ? `${extremes.length > 1 ? "range" : "constant at"} ${extremes.join(" to ")} ${unit(value.unit)}`
-        : "";
+    const text = typeof value.value === "number" ? formatExact(value.value, value.unit) : wrappable(formatValue(value));
     // Only values that are polled less often than the rest have their own age.
     const hasSeparateAge = isSet(value.age) && !value.missing;
     const limits = [
-        isSet(value.below) && `below ${formatExact(value.below)}`,
-        isSet(value.above) && `above ${formatExact(value.above)}`,
+        isSet(value.below) && `below ${formatExact(value.below, value.unit)}`,
+        isSet(value.above) && `above ${formatExact(value.above, value.unit)}`,
     ].filter(Boolean);
     return h(
         "div",
@@ -40,14 +50,15 @@ function valueRow(plant, device, value) {
             "span",
             {},
             h("b", { title: value.name }, wrappable(label(value))),
-            h("span", { class: "under" }, range),
-            limits.length > 0 && h("span", { class: "under" }, `alarm ${limits.join(" or ")}`),
+            h("span", { class: "under" }, describeSamples(value)),
+            limits.length > 0 &&
+                h("span", { class: "under" }, `alarm ${value.coded ? "for codes " : ""}${limits.join(" or ")}`),
         ),
         h("span", { class: "curve" }, sparkline(value, { area: !isDiscrete(value) && !value.secondary })),
         h(
             "span",
             { class: typeof value.value === "string" ? "right text" : "right" },
-            currentValue(value, device),
+            currentValue(plant, device, value, text),
             hasSeparateAge && h("span", { class: "under" }, `read ${age(plant, value)} ago`),
             value.missing &&
                 h("span", { class: "under" }, `since ${formatTime(value.since, plant.now)}: ${value.missing}`),
@@ -59,9 +70,9 @@ function describeState(plant, device) {
     if (device.state === "silent")
         return `Asleep since ${formatTime(device.since, plant.now)}, during its configured silent hours.`;
     if (device.state === "failing" && device.values.some((value) => value.current))
-        return `Some of its values have been unavailable for ${formatAge(plant.time - device.since)}.`;
+        return `Some of its values have been unavailable for ${formatAge(plant.outageDuration(device))}.`;
     if (device.state === "failing")
-        return `No ${device.refused ? "values" : "response"} for ${formatAge(plant.time - device.since)}. The charts end at the last reading.`;
+        return `No ${device.refused ? "values" : "response"} for ${formatAge(plant.outageDuration(device))}.`;
     if (device.state === "disabled") return "Turned off because of a mistake, which the overview describes.";
     if (device.state === "starting") return "Waiting for the first reading.";
     if (device.state === "elsewhere")
@@ -99,7 +110,7 @@ function pollingPanel(plant, device) {
     );
 }
 
-function attemptsPanel(device) {
+function attemptsPanel(plant, device) {
     const rows = device.tries.map((attempt) =>
         h(
             "div",
@@ -113,7 +124,8 @@ function attemptsPanel(device) {
             ),
         ),
     );
-    return panel("tries", "Last failed poll", "", h("div", { class: "rows" }, rows));
+    const caption = `${formatAge(plant.time - device.tries[0].at)} ago`;
+    return panel("tries", "Last failed poll", caption, h("div", { class: "rows" }, rows));
 }
 
 function valueRows(plant, device, text) {
@@ -131,8 +143,10 @@ function valueRows(plant, device, text) {
     // Values with an alarm limit come first, even if they are settings or diagnostics.
     const isSecondary = (value) => value.secondary && !isSet(value.above) && !isSet(value.below);
     const secondary = matches.filter(isSecondary);
+    const sampling = h("span", { class: "under" }, `sampled about every ${formatAge(plant.curves.every)}`);
     return [
-        matches.some((value) => value.curve.length) && h("div", { class: "axis", id: "axis" }, timeAxis(plant, 3)),
+        matches.some((value) => value.curve.length) &&
+            h("div", { class: "axis", id: "axis" }, sampling, timeAxis(plant, 3)),
         matches.filter((value) => !isSecondary(value)).map((value) => valueRow(plant, device, value)),
         secondary.length > 0 && h("h2", { id: "secondary" }, "Settings and diagnostics"),
         secondary.map((value) => valueRow(plant, device, value)),
@@ -164,6 +178,7 @@ export function devicePage(plant, device, text, filter) {
                             {},
                             h("h1", { id: "subject", tabindex: -1 }, device.name),
                             h("p", {}, describeState(plant, device)),
+                            omittedValuesNote(device),
                         ),
                         device.values.length > MAX_UNFILTERED_VALUES && filter,
                     ),
@@ -174,7 +189,7 @@ export function devicePage(plant, device, text, filter) {
                 "div",
                 {},
                 pollingPanel(plant, device),
-                device.tries?.length > 0 && attemptsPanel(device),
+                device.tries?.length > 0 && attemptsPanel(plant, device),
                 clients.length > 0 && clientsPanel(plant, clients),
                 writes.length > 0 && writesPanel(plant, writes),
             ),

@@ -1,17 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
 // The device list: cards for a few devices, tiles for dozens, collapsible groups for hundreds. The order is stable.
 
+import { attentionEntries } from "./attention.js";
 import { sparkline } from "./sparkline.js";
 import { h, s, walkable } from "./dom.js";
 import { plural, unit } from "./format.js";
-import { deviceLink, isImplausible, isLow, isStale, failureLabel } from "./plant.js";
-import { formatAge, formatTime, formatNumber, label, median, formatValue } from "./value_format.js";
+import { deviceLink, isImplausible, failureLabel } from "./plant.js";
+import { formatAge, formatTime, formatNumber, label, formatValue, isDiscrete } from "./value_format.js";
 
 const STATUS_LABELS = {
     ok: "online",
     alarm: "alarm",
     implausible: "implausible",
-    failing: "no response",
     silent: "asleep",
     starting: "first reading",
     disabled: "turned off",
@@ -23,6 +23,8 @@ export const MAX_TILES = 60;
 const VALUES_PER_TILE = 4;
 /** The number of columns for each number of cards, which keeps the rows evenly filled. */
 const CARD_COLUMNS = [0, 1, 2, 3, 4, 3, 3, 4, 4];
+
+const statusLabel = (device, status) => (status === "failing" ? failureLabel(device) : STATUS_LABELS[status]);
 
 /** A badge for the gateway that polls a device, shown only in a fleet. */
 function gatewayBadge(plant, device) {
@@ -47,7 +49,7 @@ function statusBadge(plant, device) {
             return h(
                 "span",
                 { class: "chip bad" },
-                `${failureLabel(device)} for ${formatAge(plant.time - device.since)}`,
+                `${failureLabel(device)} for ${formatAge(plant.outageDuration(device))}`,
             );
         case "silent":
             return h("span", { class: "chip plain" }, `asleep since ${formatTime(device.since, plant.now)}`);
@@ -64,20 +66,18 @@ function statusBadge(plant, device) {
     }
 }
 
-/** The last value that was read. */
-const lastReading = (value) => value.value ?? value.curve.findLast((point) => point !== null) ?? null;
-
-/** The current value, or the last known value in gray. */
-export function currentValue(value, device) {
-    const isOutdated = (isStale(device) && !value.current) || value.missing;
+/** The current value, or the last known value in gray. `text` overrides its rounded form. */
+export function currentValue(plant, device, value, text = formatValue(value)) {
     const suffix = [" ", h("i", {}, unit(value.unit))];
-    if (isOutdated) {
-        const reading = lastReading(value);
-        return h("span", { class: "now old" }, reading === null ? "–" : `was ${formatValue(value, reading)}`, suffix);
-    }
+    if (!plant.isCurrent(device, value))
+        return h("span", { class: "now old" }, value.value === null ? "–" : ["was ", text], suffix);
     const attributes = value.implausible ? { class: "now implausible", title: "implausible value" } : { class: "now" };
-    return h("span", attributes, h("b", {}, formatValue(value)), suffix);
+    return h("span", attributes, h("b", {}, text), suffix);
 }
+
+/** A note for a device of which only some values are shown. */
+export const omittedValuesNote = ({ values, value_count: total }) =>
+    values.length < total && h("span", { class: "under omitted" }, `${values.length} of ${total} values`);
 
 /** Lets a long name wrap after its underscores. Truncating it would hide the end, where similar names differ. */
 export const wrappable = (text) => text.split(/(?<=_)/).flatMap((word, index) => (index ? [h("wbr"), word] : word));
@@ -109,7 +109,7 @@ function tile(plant, device) {
                     { class: `value${value.alarm ? " alarm" : ""}` },
                     valueName(value),
                     sparkline(value),
-                    currentValue(value, device),
+                    currentValue(plant, device, value),
                 ),
             ),
     );
@@ -120,7 +120,7 @@ export function timeAxis(plant, ticks) {
     const span = plant.now - plant.chartStart;
     const times = Array.from({ length: ticks }, (_, index) => plant.chartStart + (span * index) / (ticks - 1));
     function text(time, index) {
-        if (span >= ticks * 60_000) return formatTime(time, plant.now);
+        if (span >= ticks * 60_000 || plant.isOutdated) return formatTime(time, plant.now);
         return index === ticks - 1 ? "now" : `${Math.round((plant.now - time) / 1000)} s ago`;
     }
     return h(
@@ -137,19 +137,25 @@ function card(plant, device) {
         { class: `panel card ${plant.status(device)}`, href: deviceLink(device.name), "data-key": device.name },
         deviceHeader(plant, device),
         main && [
-            h("span", { class: "main" }, currentValue(main, device)),
+            h("span", { class: "main" }, currentValue(plant, device, main)),
             valueName(main),
             sparkline(main, { area: true }),
             main.curve.some((point) => point !== null) && timeAxis(plant, 2),
         ],
         others.map((value) =>
-            h("span", { class: `value${value.alarm ? " alarm" : ""}` }, valueName(value), currentValue(value, device)),
+            h(
+                "span",
+                { class: `value${value.alarm ? " alarm" : ""}` },
+                valueName(value),
+                currentValue(plant, device, value),
+            ),
         ),
+        omittedValuesNote(device),
     );
 }
 
 /** Draws a bar for each device of the most common type, which makes outliers easy to spot. */
-function comparisonBars(peers, typical) {
+function comparisonBars(plant, peers) {
     const max =
         Math.max(...peers.filter((device) => device.state === "ok").map((device) => device.values[0].value), 0) || 1;
     return s(
@@ -158,7 +164,8 @@ function comparisonBars(peers, typical) {
         peers.map((device, index) => {
             const hasNoValue = device.state !== "ok";
             const height = hasNoValue ? 2 : Math.max(0.6, (10 * device.values[0].value) / max);
-            const kind = hasNoValue ? device.state : isLow(device.values[0].value, typical) && "low";
+            const isOutlier = plant.outliers.some((outlier) => outlier.device === device);
+            const kind = hasNoValue ? device.state : isOutlier && "low";
             return s("rect", {
                 class: kind,
                 x: index + 0.12,
@@ -171,6 +178,7 @@ function comparisonBars(peers, typical) {
 }
 
 function groupSummary(plant, devices) {
+    if (plant.isOutdated) return h("span", { class: "quiet" }, plural(devices.length, "device"));
     const failing = devices.filter((device) => device.state === "failing").length;
     const alarms = devices.filter((device) => plant.status(device) === "alarm").length;
     const asleep = devices.filter((device) => device.state === "silent").length;
@@ -189,12 +197,12 @@ function deviceRow(plant, device) {
     return h(
         "a",
         { href: deviceLink(device.name), "data-key": device.name },
-        h("span", { class: "one" }, device.name),
+        h("span", {}, wrappable(device.name)),
         value ? sparkline(value) : h("span"),
         device.state === "failing"
             ? h("b", { class: "bad" }, failureLabel(device))
             : value
-              ? currentValue(value, device)
+              ? currentValue(plant, device, value)
               : h("span"),
         h("span", { class: "quiet num" }, age(plant, device)),
     );
@@ -211,9 +219,10 @@ function collapsibleGroup(plant, name, devices, { opened, redraw }) {
     );
     const mainValues = peers.filter((device) => device.state === "ok").map((device) => device.values[0]);
     const readings = mainValues.map((value) => value.value);
+    const scope = readings.length < devices.length ? ` on ${plural(readings.length, "device")}` : "";
     const range = mainValues.length
-        ? `${label(mainValues[0])} ${formatNumber(Math.min(...readings))} to ${formatNumber(Math.max(...readings))} ${unit(mainValues[0].unit)}`
-        : "no values";
+        ? `${label(mainValues[0])} ${formatNumber(Math.min(...readings))} to ${formatNumber(Math.max(...readings))} ${unit(mainValues[0].unit)}${scope}`
+        : "";
     const open = opened.has(name);
     // The `toggle` event fires too late: a render in between would close the group again.
     function toggle(event) {
@@ -227,9 +236,9 @@ function collapsibleGroup(plant, name, devices, { opened, redraw }) {
         h(
             "summary",
             { onclick: toggle },
-            h("b", { class: "one" }, name || "others"),
+            h("b", {}, wrappable(name || "others")),
             groupSummary(plant, devices),
-            comparisonBars(peers, median(readings)),
+            comparisonBars(plant, peers),
             h("span", { class: "range quiet" }, range),
         ),
         h("div", { class: "inner" }, open && devices.map((device) => deviceRow(plant, device))),
@@ -239,11 +248,18 @@ function collapsibleGroup(plant, name, devices, { opened, redraw }) {
 function filterDevices(plant, text) {
     const query = text.trim().toLowerCase();
     if (!query) return plant.devices;
-    return plant.devices.filter((device) =>
-        [device.name, device.group, device.line, device.schema, STATUS_LABELS[plant.status(device)]].some((part) =>
-            part?.toLowerCase().includes(query),
-        ),
-    );
+    const entriesByLink = Map.groupBy(attentionEntries(plant), (entry) => entry.to);
+    const searchTerms = (device) => [
+        device.name,
+        device.group,
+        device.line,
+        device.schema,
+        statusLabel(device, device.state),
+        device.demoted ? "demoted" : "",
+        ...(entriesByLink.get(deviceLink(device.name)) ?? []).map(({ chip: [, chipText] }) => chipText),
+        ...device.values.filter(isDiscrete).map((value) => formatValue(value)),
+    ];
+    return plant.devices.filter((device) => searchTerms(device).some((term) => term?.toLowerCase().includes(query)));
 }
 
 function deviceList(plant, view) {
@@ -254,7 +270,7 @@ function deviceList(plant, view) {
             "p",
             { class: "nothing" },
             h("b", {}, `No device matches “${text.trim()}”.`),
-            "The filter searches names, groups, addresses, schemas and states.",
+            "The filter searches names, groups, addresses, schemas and the states on this page.",
         );
     }
     const groups = [...Map.groupBy(matches, (device) => device.group)];
@@ -319,7 +335,7 @@ export function statusMap(plant) {
                         h("a", {
                             class: plant.status(device),
                             href: deviceLink(device.name),
-                            title: `${device.name}: ${STATUS_LABELS[plant.status(device)]}`,
+                            title: `${device.name}: ${statusLabel(device, plant.status(device))}`,
                             tabindex: -1,
                         }),
                     ),

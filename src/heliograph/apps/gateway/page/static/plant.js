@@ -20,11 +20,24 @@ export class Plant {
         this.devicesByName = new Map(state.devices.map((device) => [device.name, device]));
         this.devicesInAlarm = new Set(state.alarms.map((alarm) => alarm.device));
         this.groups = Map.groupBy(state.devices, (device) => device.group);
+        this.outliers = this.findOutliers();
+        // Set once the gateway no longer responds, after which nothing may be presented as current.
+        this.isOutdated = false;
     }
 
     /** The current time on the gateway's clock, extrapolated from its last response. */
     get time() {
         return this.now + performance.now() - this.receivedAtMonotonic;
+    }
+
+    /** For how long a device is known to have been failing, in milliseconds. */
+    outageDuration(device) {
+        return (this.isOutdated ? this.now : this.time) - device.since;
+    }
+
+    /** Whether a value is still being read. */
+    isCurrent(device, value) {
+        return !this.isOutdated && !value.missing && (device.state === "ok" || Boolean(value.current));
     }
 
     /** "failing", "alarm", "implausible", "silent" (during its silent hours), "starting", "disabled", "elsewhere" or "ok". */
@@ -63,7 +76,7 @@ export class Plant {
     }
 
     /** Outliers: devices whose value is far below that of most similar devices in the same group. */
-    outliers() {
+    findOutliers() {
         const devicesByType = Map.groupBy(
             this.devices.filter((device) => device.state === "ok" && typeof device.values[0]?.value === "number"),
             (device) => JSON.stringify([device.group, device.schema, device.values[0].name]),
@@ -71,15 +84,13 @@ export class Plant {
         return [...devicesByType.values()].flatMap((peers) => {
             if (peers.length < MIN_GROUP_SIZE) return [];
             const typical = median(peers.map((device) => device.values[0].value));
-            if (
-                peers.filter((device) => Math.abs(device.values[0].value - typical) <= AGREEMENT_TOLERANCE * typical)
-                    .length <
-                MIN_AGREEING_SHARE * peers.length
-            )
-                return [];
+            const agreeing = peers.filter(
+                (device) => Math.abs(device.values[0].value - typical) <= AGREEMENT_TOLERANCE * typical,
+            );
+            if (agreeing.length < MIN_AGREEING_SHARE * peers.length) return [];
             return peers
                 .filter((device) => isLow(device.values[0].value, typical))
-                .map((device) => ({ device, typical, peerCount: peers.length - 1 }));
+                .map((device) => ({ device, typical, peerCount: agreeing.length }));
         });
     }
 }
@@ -87,12 +98,9 @@ export class Plant {
 /** Whether a device currently reports values with a plausibility warning. */
 export const isImplausible = (device) => device.state === "ok" && Boolean(device.doubt);
 
-export const isLow = (value, typical) => typical > 0 && value < OUTLIER_RATIO * typical;
+const isLow = (value, typical) => typical > 0 && value < OUTLIER_RATIO * typical;
 
 export const deviceLink = (name) => `#device=${encodeURIComponent(name)}`;
-
-/** Whether a device currently delivers no values, so that its last ones are stale. */
-export const isStale = (device) => device.state !== "ok";
 
 /** The label for a failing device. One that returns exception responses is still responding. */
 export const failureLabel = (device) => (device.refused ? "no values" : "no response");

@@ -25,7 +25,7 @@ export function sparkline(value, { area = false } = {}) {
     const points = value.curve;
     const readings = points.filter((point) => point !== null);
     const attributes = {
-        class: "spark",
+        class: value.alarm ? "spark alarm" : "spark",
         viewBox: `0 0 100 ${HEIGHT}`,
         preserveAspectRatio: "none",
         "aria-hidden": "true",

@@ -9,6 +9,8 @@ import { formatTime, formatCount, formatPercent } from "./value_format.js";
 
 const MAX_LINES = 8;
 const MAX_CLIENTS = 10;
+// The length of the gateway's write log.
+const MAX_WRITES = 100;
 // Above this utilization, a line is highlighted as nearly saturated.
 const HIGH_UTILIZATION = 0.8;
 
@@ -97,7 +99,7 @@ export function linesPanel(plant) {
     return panel(
         "lines",
         "Connections",
-        `${scope}gateway requests in the last minute`,
+        `${scope}gateway requests in the last minute; p95 of the slowest device`,
         table(columns, rows),
         incompleteNote(plant),
     );
@@ -221,7 +223,7 @@ export function writesPanel(plant, writes = plant.writes) {
     return panel(
         "writes",
         "Writes",
-        "most recent first",
+        `most recent first${plant.writes.length < MAX_WRITES ? "" : `; only the plant's last ${MAX_WRITES} are kept`}`,
         h(
             "div",
             { class: "rows" },

@@ -20,24 +20,27 @@ export function formatNumber(value) {
 /** The name to show for a value. */
 export const label = (value) => value.label ?? value.name;
 
-/** Formats a number with up to seven significant digits, so that 49.96 visibly stays below a limit of 50. */
-export const formatExact = (value) =>
-    (Number.isInteger(value) ? formatCount(value) : String(Number(value.toPrecision(7)))).replace("-", "−");
+/** Formats a number in full. One without a unit gets no thousands separators, because it may be a serial number. */
+export function formatExact(number, unitCode) {
+    // Twelve digits hold any scaled 32-bit value, and omit the rounding error of a sum such as 2.3 - 0.2.
+    const text = String(Number.isInteger(number) ? number : Number(number.toPrecision(12)));
+    return (unitCode ? text.replace(/\d+/, (digits) => formatCount(Number(digits))) : text).replace("-", "−");
+}
 
 /** Adds thousands separators. `toLocaleString` is too slow for a thousand values. */
 export const formatCount = (value) =>
     Math.abs(value) < 1000 ? String(value) : String(value).replace(/\B(?=(\d{3})+$)/g, ",");
 
-/** Whether a value is discrete (a boolean or a label), so that it has a step chart and no range. */
+/** Whether a value is discrete (a boolean or a label), so that it has a step chart. */
 export const isDiscrete = (value) => typeof value.value === "boolean" || typeof value.value === "string";
 
-/** Formats a value without its unit. Pass `reading` to format another reading of it, such as the last before an outage. */
+/** Formats a value without its unit. Pass `reading` to format another reading of it, such as a typical one. */
 export function formatValue(value, reading = value.value) {
     if (reading === null || reading === undefined) return "–";
     if (typeof reading === "string") return reading;
     if (typeof value.value === "boolean") return reading ? "on" : "off";
     // An exponent would hide most digits of a serial number.
-    return Number.isSafeInteger(reading) ? formatExact(reading) : formatNumber(reading);
+    return Number.isSafeInteger(reading) ? formatExact(reading, value.unit) : formatNumber(reading);
 }
 
 export const formatWithUnit = (value, reading) => `${formatValue(value, reading)} ${unit(value.unit)}`.trim();
