@@ -43,8 +43,9 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^##@ / { printf "\n%s\n", substr($$0, 5) } \
 	    /^[a-z-]+:.*## / { printf "  make %-16s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
-demo: $(VENV)/.demo ## run three gateways with simulated devices for a minute; ARGS="--seconds 20"
+demo: $(VENV)/.demo ## run three gateways with simulated devices for a minute; ARGS=--web adds a web page
 	@$(BIN)/python -m heliograph demo $(ARGS)
+	@$(if $(findstring --web,$(ARGS)),,echo 'To watch it in a browser, run: make demo ARGS=--web' >&2)
 
 test: $(DEV) ## run the linters, the type checker and the quick tests
 	@MAKE="$(MAKE)" scripts/run-steps $@ lint types layers generated-check unit

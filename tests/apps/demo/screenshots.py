@@ -48,7 +48,7 @@ def _capture_demo(browser: Browser, path: Path) -> None:
         assert demo.stdout is not None
         try:
             announcement = next(line for line in demo.stdout if "The page is at" in line)
-            with browser.page(read_link(announcement), height=670) as page:
+            with browser.page(read_link(announcement), height=690) as page:
                 page.wait("document.querySelector('.gateways .gone')")
                 page.wait("document.querySelector('#told').textContent.includes('was killed')")
                 page.wait("document.querySelectorAll('.card .main b').length === 6")
