@@ -11,7 +11,7 @@ import os
 import re
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Any
 
 from heliograph._util import former_names
@@ -42,10 +42,9 @@ from heliograph._util.files.yaml_tree import (
     plain,
     read,
 )
-from heliograph._util.value_objects import ValueObject, frozen
 
 
-@frozen
+@dataclass(slots=True, repr=False, eq=False)
 class ListOf(Shape):
     """A list with an optional minimum or exact length."""
 
@@ -88,7 +87,7 @@ class ListOf(Shape):
         return f"[{self.item.describe()}, ...]"
 
 
-@frozen
+@dataclass(slots=True, repr=False, eq=False)
 class Either(Shape):
     """A union that uses `second` for nodes of type `kind`, and `first` for all others."""
 
@@ -107,7 +106,7 @@ class Either(Shape):
         return f"{self.first.describe()}, or {self.second.describe()}"
 
 
-@frozen
+@dataclass(slots=True, repr=False, eq=False)
 class MapOf(Shape):
     """A mapping from user-defined names to values of one shape."""
 
@@ -178,8 +177,8 @@ class MapOf(Shape):
         return f"{{{self.name.name}: {self.value.describe()}, ...}}"
 
 
-@frozen
-class Key(ValueObject):
+@dataclass(slots=True, repr=False, eq=False)
+class Key:
     """A key of a `Record`."""
 
     name: str
@@ -205,7 +204,7 @@ class Key(ValueObject):
         return self.default if isinstance(self.default, str) else f"{self.default:g}"
 
 
-@frozen
+@dataclass(slots=True, repr=False, eq=False)
 class Record(Shape):
     """A mapping with a fixed set of keys."""
 

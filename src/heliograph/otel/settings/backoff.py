@@ -8,14 +8,13 @@ from typing import Final
 
 from heliograph._util.backoff import exponential_backoff
 from heliograph._util.randomness import rng
-from heliograph._util.value_objects import ValueObject
 
 MAX_RETRY_AFTER_S: Final = 300.0
 """Upper limit on the retry delay that a collector can request."""
 
 
-@dataclass(frozen=True, slots=True, repr=False, eq=False)
-class Backoff(ValueObject):
+@dataclass(frozen=True, slots=True)
+class Backoff:
     """Exponential backoff between export attempts while the collector is unavailable.
 
     Attributes:

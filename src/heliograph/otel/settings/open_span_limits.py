@@ -3,11 +3,11 @@
 
 from __future__ import annotations
 
-from heliograph._util.value_objects import ValueObject, frozen
+from dataclasses import dataclass
 
 
-@frozen
-class OpenSpanLimits(ValueObject):
+@dataclass(frozen=True, slots=True)
+class OpenSpanLimits:
     """Limits for spans that have started but not ended.
 
     Attributes:
