@@ -112,7 +112,8 @@ def test_problems_come_with_troubleshooting_hints(chromium: Browser) -> None:
             "6 other devices on the same line are responding, so check this device",
             "unit ID (16)",
             "10.0.4.13 is too slow for its 8 devices",
-            "41,200 items are queued on disk, with capacity for 29 days. Nothing has been lost.",
+            "41,200 items are queued on disk, with capacity for 29 days at this rate.",
+            "Nothing has been lost.",
             "meter-30 has no value for load",
         ):
             assert expected in text

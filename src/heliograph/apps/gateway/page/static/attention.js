@@ -198,7 +198,7 @@ export function describeBacklog(destination) {
     if (kept === false)
         return `${queued} in memory, which only holds the most recent. Enable \`disk_buffer\` to buffer them on disk.`;
     if (unkept) return `${queued}, and some may be lost: ${unkept}.`;
-    return `${queued} on disk${room ? `, with capacity for ${room}` : ""}.${lost || earlier ? "" : " Nothing has been lost."}`;
+    return `${queued} on disk${room ? `, with capacity for ${room} at this rate` : ""}.${lost || earlier ? "" : " Nothing has been lost."}`;
 }
 
 /** Describes the data that was lost for a destination, or returns "". */
