@@ -58,7 +58,7 @@ def _build_cluster(size: int) -> Cluster:
     def overlay(spec: NodeSpec) -> HyParView:
         return HyParView(spec, random=rng)
 
-    tree = PlumtreeConfig(shared=True, memory=16, announcements=256)
+    tree = PlumtreeConfig(shared=True, cache_messages=16, max_announcements=256)
     for number in range(size):
         node = cluster.add(overlay, tree)
         if number:

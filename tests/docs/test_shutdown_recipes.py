@@ -116,7 +116,9 @@ def read_all(inbox):
 
 def create_shop():
     """Create the sender, which doesn't wait at its exit for a worker that is gone."""
-    return make_node("shop", channels=[], limits=Limits(handshake=WAIT_TIMEOUT_S, closing=0.1))
+    return make_node(
+        "shop", channels=[], limits=Limits(handshake=WAIT_TIMEOUT_S, shutdown_timeout=0.1)
+    )
 
 
 @pytest.mark.parametrize(("name", "consumer"), CONSUMERS)

@@ -156,9 +156,9 @@ class HyParViewPlayer(OverlayPlayer):
             active_walk=max(walks, default=6),
             passive_walk=1,
             check_interval=None,
-            look_over=False,
-            restless=0,
-            deny_for=0,
+            sweep_passive_view=False,
+            probes_per_promotion=0,
+            failed_quarantine=0,
             emulate_erlang=True,
         )
         node = _ScriptedHyParView(self.specs[self.name], random=random.Random(1), config=config)

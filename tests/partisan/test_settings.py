@@ -44,7 +44,7 @@ def test_reconnect_interval_must_be_finite(interval):
         Static([], interval=interval)
 
 
-@pytest.mark.parametrize("name", ["handshake", "closing"])
+@pytest.mark.parametrize("name", ["handshake", "shutdown_timeout"])
 def test_connection_timeout_must_be_finite(name):
     with pytest.raises(ValueError, match=f"{name} is inf"):
         Limits(**{name: inf})

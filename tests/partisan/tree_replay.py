@@ -81,7 +81,7 @@ class TreePlayer(Player):
             module: _MessageStore(channel) for module, channel in channels.items()
         }
         # The recording doesn't show the tree's peers, so every node starts as a neighbor.
-        config = PlumtreeConfig(threshold=None, frugal=False)
+        config = PlumtreeConfig(threshold=None, skip_redundant_ihave=False)
         tree = Plumtree(self.name, handlers, random=random.Random(1), config=config)
         for name in self.names:
             tree.neighbor_up(name, 0)

@@ -50,7 +50,9 @@ def generate(rng):
             options |= draw_options(rng, 0.1, size=[20_000])
         steps.append(Step(action, **options))
     settings = draw_options(rng, 0.5, ending=["leave"], ends_after=[1, 10, 50], switch_s=[1e-5])
-    return Scenario(*steps, **settings, **draw_options(rng, 0.25, capacity=[2, 20], unsent=[2048]))
+    return Scenario(
+        *steps, **settings, **draw_options(rng, 0.25, capacity=[2, 20], send_buffer=[2048])
+    )
 
 
 def run(scenario):
@@ -115,8 +117,8 @@ class BlockingRun:
     def create_node(self, name):
         limits = partisan.Limits(
             handshake=WAIT_TIMEOUT_S,
-            closing=WAIT_TIMEOUT_S,
-            unsent=self.settings.get("unsent", partisan.Limits().unsent),
+            shutdown_timeout=WAIT_TIMEOUT_S,
+            send_buffer=self.settings.get("send_buffer", partisan.Limits().send_buffer),
         )
         protocol = partisan.ProtocolConfig(delivery=partisan.DeliveryConfig(window_bytes=2**20))
         return partisan.Node(name, limits=limits, protocol=protocol)
@@ -268,7 +270,7 @@ class BlockingRun:
         may_wait = len(self.entries()) >= self.capacity or any(
             step.action == "flood" or "size" in step.options for step in self.steps
         )
-        may_wait |= "unsent" in self.settings
+        may_wait |= "send_buffer" in self.settings
         last_position = -1
         last_settled_position = -1
         for entry in entries:

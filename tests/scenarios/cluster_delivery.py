@@ -206,7 +206,7 @@ class DeliveryOracle:
         self._check(is_counted, "unread-not-counted", acknowledged[:1])
         if node.is_draining:
             shutdown_s = sum(shutdown.ended_at - shutdown.started_at for shutdown in node.shutdowns)
-            has_waited = shutdown_s >= node.node.limits.closing
+            has_waited = shutdown_s >= node.node.limits.shutdown_timeout
             self._check(has_waited or not unread, "exit-abandons-inbox", unread[:1])
 
     def lost_in_restarts(self, name):

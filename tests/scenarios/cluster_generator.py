@@ -6,7 +6,7 @@ scenario therefore mixes one workload with few kinds of fault (swarm testing), r
 choice of options, and mostly involves the same two nodes. Small limits replace long runs.
 """
 
-from tests.scenarios.cluster_nodes import SUFFICIENT_HELD
+from tests.scenarios.cluster_nodes import SUFFICIENT_MAX_PENDING
 from tests.scenarios.scenario import Scenario, Step, draw_options
 
 # There are only a few delays, so that steps often coincide with timers and with each other.
@@ -201,9 +201,11 @@ def generate_causal_burst(rng):
     return Scenario(
         Step("delay", peer="c", seconds=3),
         Step("chain", path="abc"),
-        Step("send", node="b", peer="c", causal="chat", count=SUFFICIENT_HELD + 20, **options),
+        Step(
+            "send", node="b", peer="c", causal="chat", count=SUFFICIENT_MAX_PENDING + 20, **options
+        ),
         nodes=3,
-        held=SUFFICIENT_HELD,
+        max_pending=SUFFICIENT_MAX_PENDING,
         **settings,
     )
 
@@ -282,10 +284,10 @@ def generate_settings(rng, workload):
         manager=OVERLAYS,
         latency=[0.002, 0.03],
         work=[0.01],
-        unsent=[2048],
+        send_buffer=[2048],
         retransmit_burst=[2],
         incoming_streams=[10],
-        held=[2, 4],
+        max_pending=[2, 4],
     )
     if workload == "overlay outages":
         settings["manager"] = rng.choice(OVERLAYS)
@@ -307,6 +309,6 @@ def generate_settings(rng, workload):
         case "joins":
             settings["latency"] = 0.03
         case "relays":
-            for name in ("manager", "capacity", "unsent"):
+            for name in ("manager", "capacity", "send_buffer"):
                 settings.pop(name, None)
     return settings

@@ -20,8 +20,8 @@ TOPIC = "news"
 MAX_BACKOFF_S = 1
 RETAIN_S = 8
 MAX_CAUSAL_WAIT_S = 8
-SUFFICIENT_HELD = 1024
-"""A `CausalConfig.held` that one `ack=True` sender can't exceed, because it is paused earlier."""
+SUFFICIENT_MAX_PENDING = 1024
+"""A `CausalConfig.max_pending` that one `ack=True` sender can't exceed, because it pauses first."""
 MAX_DETECTION_S = 11
 """The time after which heartbeats have detected a dead connection."""
 
@@ -40,7 +40,7 @@ def select(settings, *names):
 
 def may_force_early(settings):
     """Return whether the number of waiting causal messages may force their delivery."""
-    return settings.get("held", math.inf) < SUFFICIENT_HELD
+    return settings.get("max_pending", math.inf) < SUFFICIENT_MAX_PENDING
 
 
 def create_node(name, port, settings, rng):
@@ -56,7 +56,9 @@ def create_node(name, port, settings, rng):
         backoff_limit=MAX_BACKOFF_S,
         retain=RETAIN_S,
         delivery=delivery,
-        causal=CausalConfig.in_seconds(max_wait=MAX_CAUSAL_WAIT_S, **select(settings, "held")),
+        causal=CausalConfig.in_seconds(
+            max_wait=MAX_CAUSAL_WAIT_S, **select(settings, "max_pending")
+        ),
         detection=partisan.DetectionConfig() if "detection" in settings else None,
     )
     managers = {
@@ -69,7 +71,7 @@ def create_node(name, port, settings, rng):
         channels=[partisan.Channel("data", 2)],
         causal_labels=["chat"],
         manager=managers.get(settings.get("manager")),
-        limits=partisan.Limits(handshake=2, **select(settings, "unsent")),
+        limits=partisan.Limits(handshake=2, **select(settings, "send_buffer")),
         protocol=protocol,
         rng=rng,
         **select(settings, "secret", "trace"),
@@ -179,7 +181,7 @@ class Incarnation:
     @contextmanager
     def _recording_shutdown(self, seconds=None):
         now = time.monotonic()
-        shutdown = Shutdown(now, now + min(self.node.limits.closing, seconds or math.inf))
+        shutdown = Shutdown(now, now + min(self.node.limits.shutdown_timeout, seconds or math.inf))
         self.shutdowns.append(shutdown)
         yield
         shutdown.ended_at = time.monotonic()

@@ -9,17 +9,25 @@ from __future__ import annotations
 from typing import Final
 
 KEYS: Final = {
+    "a scenario": {"settle": "stabilization_cycles"},
     "cluster": {"patience": "startup_timeout", "settle": "takeover_delay"},
     "disk buffer": {"again": "resend_window", "folder": "directory"},
     "encryption": {"authority": "ca_file"},
     "file": {"keep": "disk_buffer"},
     "gateway": {"keep": "disk_buffer", "stop_within": "shutdown_timeout"},
     "mqtt": {"authority": "ca_file"},
+    "overlay": {
+        "acquaintances": "max_evicted_peers",
+        "attempts": "max_rejections",
+        "check": "check_neighbors",
+        "look_over": "sweep_passive_view",
+    },
     "served device": {"fresh": "cache_ttl"},
     "tls": {"authority": "ca_file"},
+    "tree": {"exchanged": "exchange_size"},
     "write rule": {"a_day": "max_per_day"},
 }
-"""Keys that still load, by the name of their record in the gateway's or the observer's file."""
+"""Keys that still load, by the name of their record in a gateway, observer or scenario file."""
 
 EXCEPTIONS: Final = {"NotAValueError": "CodecInputError", "OtherValueError": "WriteMismatchError"}
 """Modbus exceptions that a catalog's `expected` can still name."""

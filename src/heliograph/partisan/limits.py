@@ -108,15 +108,15 @@ class Limits:
         connections_per_address: Maximum number of concurrent connections from one IP address.
         handshake: Seconds to wait for the peer's hello, on incoming and outgoing connections. After
             failed attempts to reach a peer, the timeout grows to at most four times this value.
-        unsent: Send buffer size per connection, in bytes. Senders wait while it is full.
+        send_buffer: Send buffer size per connection, in bytes. Senders wait while it is full.
         inbox: Default capacity of an inbox, in messages.
         events: Capacity of each `Node.changes` stream, which raises `ChangesDroppedError` after an
             overflow. A blocking node queues as many callbacks, and beyond that only each callback's
             latest call for each peer.
-        closing: Graceful shutdown timeout of `Node.leave` and of the node's exit: seconds for
-            running calls and requests to finish, for the application to read its inboxes, and for
-            peers to read and acknowledge pending messages.
-        leaving: Default number of seconds that `Node.flush` and `Node.leave` wait for
+        shutdown_timeout: Seconds that `Node.leave` and the node's exit wait for running calls and
+            requests to finish, for the application to read its inboxes, and for peers to read and
+            acknowledge pending messages.
+        flush_timeout: Default number of seconds that `Node.flush` and `Node.leave` wait for
             acknowledgments. A node that is leaving only waits that long while peers make progress.
         calls: Maximum number of remote calls served concurrently. Further calls are rejected with
             `{badrpc, system_limit}`.
@@ -126,18 +126,18 @@ class Limits:
     connections: int = 4096
     connections_per_address: int = 1024
     handshake: Seconds = 5.0
-    unsent: int = 256 * 1024
+    send_buffer: int = 256 * 1024
     inbox: int = 10_000
     events: int = 1000
-    closing: Seconds = 5.0
-    leaving: Seconds = 30.0
+    shutdown_timeout: Seconds = 5.0
+    flush_timeout: Seconds = 30.0
     calls: int = 1024
 
     def __post_init__(self) -> None:
-        store_as_seconds(self, "handshake", "closing", "leaving")
+        store_as_seconds(self, "handshake", "shutdown_timeout", "flush_timeout")
         for name in self.__slots__:
             value = getattr(self, name)
             if not value > 0:
                 raise ValueError(f"limit {name} is {value}; it must be positive")
-            if value == inf and name in {"handshake", "closing"}:
+            if value == inf and name in {"handshake", "shutdown_timeout"}:
                 raise ValueError(f"limit {name} is inf; it must be a finite number of seconds")

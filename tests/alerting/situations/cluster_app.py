@@ -20,7 +20,7 @@ def abort_connections(node):
     """Keep a node from sending anything more, as if its process had been killed."""
     driver = node._driver
     driver.scheduler.stopping = True
-    driver.setup = replace(driver.setup, limits=replace(node.limits, closing=1e-9))
+    driver.setup = replace(driver.setup, limits=replace(node.limits, shutdown_timeout=1e-9))
     driver.dialer.close_now()
     for link in list(driver.connections.links.values()):
         link.abort("shutdown")

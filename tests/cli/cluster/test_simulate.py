@@ -13,7 +13,7 @@ from tests.support.cli import RunCli
 SCENARIO = """
 kind = "failures"
 nodes = 60
-settle = 3
+stabilization_cycles = 3
 levels = [50]
 broadcasts = 12
 """
@@ -45,6 +45,18 @@ def test_json_report_is_reproducible(run_cli: RunCli, scenario: Path) -> None:
     assert (report["version"], report["command"]) == (2, "cluster simulate")
     assert report["scenario"]["seed"] == 7
     assert report["rows"][0]["living"] == 30
+
+
+@pytest.mark.medium
+def test_json_report_has_the_former_keys(run_cli: RunCli, scenario: Path) -> None:
+    change = "overlay.sweep_passive_view=false"
+
+    result = run_cli("cluster", "simulate", "half.toml", "--json", "--set", change)
+
+    reported = json.loads(result.stdout)["scenario"]
+    assert reported["settle"] == 3
+    assert reported["overlay"]["look_over"] is False
+    assert reported["tree"]["exchanged"] == 2
 
 
 @pytest.mark.medium

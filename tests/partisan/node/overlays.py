@@ -36,7 +36,7 @@ SMALL_VIEWS = HyParViewConfig(
     promotion_interval=1000 * MILLISECOND,
     request_timeout=2000 * MILLISECOND,
     probe_interval=10_000 * MILLISECOND,
-    deny_for=500 * MILLISECOND,
+    failed_quarantine=500 * MILLISECOND,
 )
 """Active views of three, which a few nodes can fill."""
 

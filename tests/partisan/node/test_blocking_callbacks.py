@@ -118,7 +118,7 @@ def test_exit_runs_the_callbacks_of_its_own_shutdown_without_an_error(caplog):
         wait_until(lambda: shop.has_ended)
         shop.members()
 
-    limits = Limits(closing=WAIT_TIMEOUT_S)
+    limits = Limits(shutdown_timeout=WAIT_TIMEOUT_S)
     with Node("depot@127.0.0.1") as depot, Node("shop@127.0.0.1", limits=limits) as shop:
         shop.sync_join(depot.name, depot.listen_addrs, timeout=WAIT_TIMEOUT_S)
         shop.on_down(None, report)

@@ -25,7 +25,7 @@ from tests.support.cluster import NO_PINGS, make_node
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 
-PATIENT = Limits(handshake=WAIT_TIMEOUT_S, closing=WAIT_TIMEOUT_S)
+PATIENT = Limits(handshake=WAIT_TIMEOUT_S, shutdown_timeout=WAIT_TIMEOUT_S)
 LARGE_MESSAGE = bytes(40_000_000)  # more than the kernel buffers
 
 
@@ -122,7 +122,7 @@ def test_flush_waits_until_a_large_message_is_sent(receiver, inbox):
 
 @pytest.mark.medium
 def test_flush_does_not_wait_for_a_receiver_that_has_stopped_reading(receiver, inbox):
-    with connected_sender(receiver, limits=replace(PATIENT, closing=1)) as sender:
+    with connected_sender(receiver, limits=replace(PATIENT, shutdown_timeout=1)) as sender:
         with busy_event_loop(receiver):
             sender.send(receiver.name, "sink", LARGE_MESSAGE)
 
@@ -153,7 +153,7 @@ def test_invalid_message_raises_in_the_caller(receiver, inbox, ack):
 @pytest.mark.parametrize("ack", [False, True])
 def test_outbox_counts_toward_the_send_buffer(receiver, inbox, ack):
     options = {
-        "limits": replace(PATIENT, unsent=30_000),
+        "limits": replace(PATIENT, send_buffer=30_000),
         "protocol": replace(NO_PINGS, delivery=DeliveryConfig(window_messages=3)),
     }
     with connected_sender(receiver, **options) as sender, ThreadPoolExecutor() as pool:
@@ -178,7 +178,7 @@ def test_messages_keep_their_order_with_those_that_use_the_event_loop(receiver, 
 
 @pytest.mark.medium
 def test_flush_covers_the_messages_in_the_outbox(receiver):
-    with connected_sender(receiver, limits=replace(PATIENT, closing=0.1)) as sender:
+    with connected_sender(receiver, limits=replace(PATIENT, shutdown_timeout=0.1)) as sender:
         for number in range(100):
             sender.send(receiver.name, "unregistered", number, ack=True)
 

@@ -287,7 +287,9 @@ async def test_canceled_leave_does_not_shorten_the_grace_period_of_later_calls()
 @pytest.mark.medium
 @virtual_time
 async def test_unread_work_is_accounted_for_after_a_drain_of_over_a_minute(telemetry_events):
-    async with cluster("shop", "worker", **{**DEFAULTS, "limits": Limits(closing=70)}) as nodes:
+    async with cluster(
+        "shop", "worker", **{**DEFAULTS, "limits": Limits(shutdown_timeout=70)}
+    ) as nodes:
         shop, worker = nodes
         worker.register("orders")
         jobs = worker.register("jobs")
@@ -443,7 +445,7 @@ def test_keyboard_interrupt_during_the_drain_reports_unread_messages_on_trio(tel
         signal.raise_signal(signal.SIGINT)
 
     async def run_worker(tasks):
-        async with make_node("worker", limits=Limits(closing=WAIT_TIMEOUT_S)) as worker:
+        async with make_node("worker", limits=Limits(shutdown_timeout=WAIT_TIMEOUT_S)) as worker:
             jobs = worker.register("jobs")
             tasks.start_soon(read_by_iterating, jobs, lambda _: anyio.sleep_forever())
             tasks.start_soon(interrupt_once_closed, jobs)
@@ -603,7 +605,7 @@ def test_blocking_node_lets_threads_finish_jobs_and_requests(caplog, leave):
         request.reply("booked")
 
     with ThreadPoolExecutor() as pool, Node("shop@127.0.0.1") as shop:
-        with Node("worker@127.0.0.1", limits=Limits(closing=WAIT_TIMEOUT_S)) as worker:
+        with Node("worker@127.0.0.1", limits=Limits(shutdown_timeout=WAIT_TIMEOUT_S)) as worker:
             pool.submit(work, worker.register("jobs"))
             pool.submit(respond, worker.register("orders"))
             shop.sync_join(worker.name, worker.listen_addrs, timeout=WAIT_TIMEOUT_S)
@@ -636,7 +638,7 @@ def test_blocking_node_waits_for_every_thread_that_receives(caplog):
         return unused.closed
 
     with ThreadPoolExecutor() as pool:
-        with Node("a@127.0.0.1", limits=Limits(closing=WAIT_TIMEOUT_S)) as node:
+        with Node("a@127.0.0.1", limits=Limits(shutdown_timeout=WAIT_TIMEOUT_S)) as node:
             jobs = node.register("jobs")
             unused = node.run(node.node.register, "unused")
             for job in range(3):
@@ -655,7 +657,7 @@ def test_blocking_node_waits_for_every_thread_that_receives(caplog):
 
 def test_blocking_consumer_that_leaves_does_not_wait_for_itself():
     def leave_on_request():
-        with Node("a@127.0.0.1", limits=Limits(closing=2 * WAIT_TIMEOUT_S)) as node:
+        with Node("a@127.0.0.1", limits=Limits(shutdown_timeout=2 * WAIT_TIMEOUT_S)) as node:
             commands = node.register("commands")
             node.send(node.name, "commands", "leave")
             for _ in commands:

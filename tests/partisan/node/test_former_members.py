@@ -139,7 +139,7 @@ async def test_state_file_beyond_the_configured_limit_is_named_in_the_error(tmp_
     file.write_bytes(encode(state_of(tombstones(6))))
 
     with pytest.raises(StateError, match=f"{file}.*5 entries"):
-        async with make_node("a", state=file, protocol=ProtocolConfig(members=5)):
+        async with make_node("a", state=file, protocol=ProtocolConfig(max_members=5)):
             pass
 
 
@@ -149,7 +149,9 @@ async def test_raised_limit_applies_to_the_state_file(tmp_path: Path):
     file = tmp_path / "state"
     file.write_bytes(encode(state_of(tombstones(MAX_ENTRIES + 1, channels=0))))
 
-    async with make_node("a", state=file, protocol=ProtocolConfig(members=2 * MAX_ENTRIES)) as node:
+    async with make_node(
+        "a", state=file, protocol=ProtocolConfig(max_members=2 * MAX_ENTRIES)
+    ) as node:
         assert [member.state for member in node.members()] == ["self"]
 
 
@@ -158,7 +160,7 @@ async def test_raised_limit_applies_to_the_state_file(tmp_path: Path):
 async def test_full_membership_rejects_the_gossip_of_a_node_with_a_higher_limit(tmp_path: Path):
     file = tmp_path / "state"
     file.write_bytes(encode(state_of(tombstones(3))))
-    async with Cluster(protocol=replace(FAST_TIMERS, members=5)) as nodes:
+    async with Cluster(protocol=replace(FAST_TIMERS, max_members=5)) as nodes:
         hub = await nodes.start("hub", state=file)
         steady = await nodes.start("steady", join=hub)
 

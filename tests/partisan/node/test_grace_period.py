@@ -90,7 +90,7 @@ def test_blocking_node_lets_a_running_function_finish(leave):
 
     with ThreadPoolExecutor() as pool, Node("shop@127.0.0.1") as shop:
         shop.serve("orders", "price", lambda: 7)
-        with Node("worker@127.0.0.1", limits=Limits(closing=WAIT_TIMEOUT_S)) as worker:
+        with Node("worker@127.0.0.1", limits=Limits(shutdown_timeout=WAIT_TIMEOUT_S)) as worker:
             worker.serve("orders", "book", book)
             shop.sync_join(worker.name, worker.listen_addrs, timeout=WAIT_TIMEOUT_S)
             call = pool.submit(shop.call, worker.name, "orders", "book", timeout=WAIT_TIMEOUT_S)

@@ -109,7 +109,7 @@ def test_cache_stays_within_its_limits() -> None:
 
 
 def test_size_limits_apply_to_an_already_parsed_state() -> None:
-    config = ProtocolConfig(members=2, tokens=2)
+    config = ProtocolConfig(max_members=2, max_tokens=2)
     parse_state = NodeCore(spec(1), config=config, random=random.Random(0))._parse_state
 
     assert parse_state(MembershipState(ACTOR, members(2, gone=False))).members == members(

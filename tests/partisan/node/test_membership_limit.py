@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Joins of a cluster whose membership has reached `ProtocolConfig.members`."""
+"""Joins of a cluster whose membership has reached `ProtocolConfig.max_members`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from heliograph.partisan.discovery import ListSource
 from tests.support.cluster import FAST_TIMERS, Cluster, wait_until_connected
 from tests.support.virtual_time import virtual_time
 
-TWO_MEMBERS = replace(FAST_TIMERS, members=2)
+TWO_MEMBERS = replace(FAST_TIMERS, max_members=2)
 
 
 async def start_full_hub(nodes):
@@ -67,7 +67,7 @@ async def test_discovery_warns_once_about_a_full_membership(caplog):
         await nodes.start("job", discovery=[ListSource(hub.listen_addrs)])
         await anyio.sleep(5)
 
-    assert caplog.text.count("ProtocolConfig.members") == 1
+    assert caplog.text.count("ProtocolConfig.max_members") == 1
 
 
 @pytest.mark.parametrize("own_limit", [1, 2])
@@ -75,7 +75,7 @@ async def test_discovery_warns_once_about_a_full_membership(caplog):
 async def test_node_stays_alone_after_it_finds_a_membership_full(own_limit):
     async with Cluster(protocol=TWO_MEMBERS) as nodes:
         hub = await start_full_hub(nodes)
-        job = await nodes.start("job", protocol=replace(FAST_TIMERS, members=own_limit))
+        job = await nodes.start("job", protocol=replace(FAST_TIMERS, max_members=own_limit))
 
         with pytest.raises(JoinError, match="full"):
             await job.join(hub.name, hub.listen_addrs)

@@ -13,7 +13,7 @@ from heliograph.partisan.wire.messages import Broadcast, IHave
 from tests.support.cluster import Cluster, cluster
 from tests.support.virtual_time import virtual_time
 
-SMALL_CACHE = ProtocolConfig(broadcast=PlumtreeConfig(memory=32))
+SMALL_CACHE = ProtocolConfig(broadcast=PlumtreeConfig(cache_messages=32))
 LAZY_TICK_S = 1
 
 

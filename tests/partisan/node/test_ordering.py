@@ -44,7 +44,7 @@ async def test_causal_burst_waits_at_its_sender_for_a_late_predecessor(telemetry
     options = {
         "causal_labels": ["rows"],
         "faults": drop_messages("planner", "store", end=10),
-        "protocol": replace(NO_PINGS, causal=CausalConfig(held=1_024)),
+        "protocol": replace(NO_PINGS, causal=CausalConfig(max_pending=1_024)),
     }
     async with cluster("planner", "loader", "store", **options) as (planner, loader, store):
         orders = loader.register("log")
@@ -92,7 +92,7 @@ async def test_causal_order_holds_after_a_rejoin(is_relayed):
 async def test_monotonic_channel_is_full_once_it_has_too_many_destinations(monkeypatch):
     monkeypatch.setattr(routes, "_MAX_MONOTONIC_DESTINATIONS", 3)
     async with cluster("a", "b", channels=[Channel("state", monotonic=True)]) as (a, b):
-        value = bytes(a.limits.unsent)
+        value = bytes(a.limits.send_buffer)
 
         queued = [a.try_send(b.name, f"inbox-{n}", value, channel="state") for n in range(4)]
 

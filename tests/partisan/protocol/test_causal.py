@@ -71,7 +71,7 @@ def test_overdue_messages_are_forced_in_causal_order() -> None:
 
 
 def test_pending_messages_are_bounded() -> None:
-    sender, receiver = make_order(A), make_order(B, held=2)
+    sender, receiver = make_order(A), make_order(B, max_pending=2)
     messages = [sender.emit(B, SINK, number) for number in range(6)]
 
     delivered = [ready for message in messages[3:] for ready in receiver.received(message, 0)]
@@ -218,7 +218,7 @@ def test_receiver_without_earlier_messages_needs_no_baseline() -> None:
 
 
 def test_order_buffer_evicts_the_oldest_receivers() -> None:
-    sender = make_order(A, receivers=2)
+    sender = make_order(A, max_destinations=2)
     for number in range(5):
         sender.emit(Atom(f"n{number}"), SINK, 1)
 
@@ -240,14 +240,14 @@ def test_order_buffer_evicts_the_oldest_receivers() -> None:
     ids=["number", "node", "count", "name", "no counts", "many"],
 )
 def test_malformed_order_buffer_is_counted_and_dropped(order_buffer: list[Any]) -> None:
-    receiver = make_order(B, counts=3)
+    receiver = make_order(B, max_clock_entries=3)
 
     assert receiver.received(Causal(LABEL, B, SINK, order_buffer, (), 1), 0) == []
     assert receiver.statistics.malformed == 1
 
 
 def test_message_with_an_oversized_clock_is_dropped() -> None:
-    receiver = make_order(B, counts=1)
+    receiver = make_order(B, max_clock_entries=1)
 
     assert receiver.received(Causal(LABEL, B, SINK, [], ((A, 1), (C, 1)), 1), 0) == []
 

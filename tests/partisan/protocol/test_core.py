@@ -250,7 +250,7 @@ class TestReceiving:
         assert Ack(acked(5).clock) in written_messages(node.effects, back)
 
     def test_responses_beyond_the_queue_limit_are_counted(self) -> None:
-        node = CoreDriver(members=BOTH, config=ProtocolConfig(monitors=2))
+        node = CoreDriver(members=BOTH, config=ProtocolConfig(max_monitors=2))
 
         node.receive(node.accept(N2), acked(5), acked(6), acked(7))
 

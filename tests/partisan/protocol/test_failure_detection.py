@@ -59,7 +59,7 @@ def test_timeouts_scale_with_the_health_score() -> None:
 
 
 def test_late_timer_degrades_local_health() -> None:
-    detector = make_detector(late=0.5)
+    detector = make_detector(lag_tolerance=0.5)
 
     assert not detector.was_late(due=100, now=100 + SECOND_NS // 2)
     assert detector.pong_timeout() == SECOND_NS
@@ -332,8 +332,8 @@ def test_invalid_message_is_ignored(invalid: Any) -> None:
         ("max_multiplier", 0),
         ("confirmations", -1),
         ("witnesses", -1),
-        ("health", 0),
-        ("late", 0),
+        ("max_health_multiplier", 0),
+        ("lag_tolerance", 0),
     ],
 )
 def test_setting_out_of_range_is_rejected(name: str, value: int) -> None:

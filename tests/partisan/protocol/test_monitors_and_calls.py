@@ -136,7 +136,7 @@ class TestInboundMonitors:
         assert down.reason == "noproc"
 
     def test_inbound_monitors_are_limited(self) -> None:
-        node = make_connected_node(ProtocolConfig(monitors=1))
+        node = make_connected_node(ProtocolConfig(max_monitors=1))
         replies(node, Monitor(FROM, LOCAL_PID.term(), []))
 
         limit = (Atom("error"), Atom("system_limit"))

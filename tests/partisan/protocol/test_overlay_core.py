@@ -135,7 +135,7 @@ class TestSending:
         assert N2 in node.core.peers
 
     def test_messages_to_self_or_beyond_the_peer_limit_are_dropped(self) -> None:
-        node = OverlayCoreDriver(ProtocolConfig(partners=1))
+        node = OverlayCoreDriver(ProtocolConfig(max_non_neighbors=1))
         node.apply(on.Send((S2,), HELLO), on.Send((S3, S1), HELLO), on.Connect((S3,)))
 
         assert node.effects_of(Dropped) == [
@@ -503,7 +503,7 @@ class TestReceiving:
         assert on.Met(N2) not in node.overlay.inputs
 
     def test_messages_before_the_hello_are_buffered(self) -> None:
-        node = OverlayCoreDriver(ProtocolConfig(early=2))
+        node = OverlayCoreDriver(ProtocolConfig(handshake_backlog=2))
         number = node.core.new_connection()
         node.handle(inputs.Accepted(number))
         node.receive(number, HELLO, HELLO, HELLO)

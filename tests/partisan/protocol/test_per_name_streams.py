@@ -96,7 +96,7 @@ def test_second_refusal_appends_to_the_per_name_stream() -> None:
 
 
 def test_refused_messages_are_dropped_beyond_the_limit_on_names() -> None:
-    node, connection, first = start_sender(JOBS, OTHERS, names_apart=0)
+    node, connection, first = start_sender(JOBS, OTHERS, max_per_name_streams=0)
     effects = refuse(node, connection, first)
     assert of_type(Refused, effects) == [Refused(N2, UNDEFINED, [], 1)]
     assert of_type(Undelivered, effects) == [

@@ -147,7 +147,7 @@ def test_message_with_an_invalid_ttl_is_counted_and_dropped(ttl: int) -> None:
 
 
 def test_deduplication_cache_is_bounded() -> None:
-    middle = make_relays(remembered=2)
+    middle = make_relays(dedup_cache_size=2)
     for number in range(5):
         middle.received(B, D, Forward(SINK, number).term(), 3, (), [C], 0)
 

@@ -249,7 +249,7 @@ def test_idle_stream_is_replaced_and_idle_topic_is_released():
 
 
 def test_subscribed_topic_keeps_its_channel_and_is_not_evicted():
-    node = RecordingNode(topics=1)
+    node = RecordingNode(max_topics=1)
     handlers = node.trees.plumtree.handlers
     node.receive(1)
     node.topics.subscribe(CHAT, DATA)
@@ -263,7 +263,7 @@ def test_subscribed_topic_keeps_its_channel_and_is_not_evicted():
 
 
 def test_graft_for_an_evicted_topic_ends_its_announcement():
-    node = RecordingNode(topics=1)
+    node = RecordingNode(max_topics=1)
     node.trees.received(N3, Prune(N2, N3), UNDEFINED, 0)
     node.receive(1)
     node.trees.broadcast(OTHER, 0, 0)
@@ -273,7 +273,7 @@ def test_graft_for_an_evicted_topic_ends_its_announcement():
 
 
 def test_heads_are_offered_again_after_announcements_were_evicted():
-    node = RecordingNode(announcements=4)
+    node = RecordingNode(max_announcements=4)
     node.trees.lost(N2)
     node.trees.congested = lambda _: True
     node.trees.broadcast(CHAT, 0, 0)
@@ -293,7 +293,7 @@ def test_heads_are_offered_again_after_announcements_were_evicted():
 
 
 def test_absences_are_bounded():
-    node = RecordingNode(trees=1)
+    node = RecordingNode(max_trees=1)
     for _ in range(20):
         node.trees.broadcast(CHAT, 0, 0)
     node.trees.lost(N2, 0)
@@ -318,7 +318,7 @@ def test_partisan_6_address_is_accepted_for_plumtree_messages_only():
 
 @pytest.mark.parametrize(("absent_since", "expected"), [(0, [1]), (SECOND_NS, [])])
 def test_evicted_message_is_only_announced_if_it_arrived_during_the_absence(absent_since, expected):
-    node = RecordingNode(memory=1)
+    node = RecordingNode(cache_messages=1)
     node.receive(stamp(1).pack())
     node.receive(stamp(2).pack())
 

@@ -20,7 +20,7 @@ from heliograph.partisan.wire.messages import UNDEFINED
 CHANNELS = (ChannelSpec(UNDEFINED), ChannelSpec(MEMBERSHIP))
 BUSY, QUIET = Atom("busy"), Atom("quiet")
 AMPLE = {"retention": 1_800}
-TIGHT = {"retention": 20, "memory": 12, "cache_bytes": 40_000}
+TIGHT = {"retention": 20, "cache_messages": 12, "cache_bytes": 40_000}
 
 
 class Subscriber(Listener):
@@ -310,7 +310,7 @@ def test_thousand_topics_are_delivered_and_then_release_their_memory_and_traffic
 
 @pytest.mark.medium
 def test_topics_beyond_the_limit_are_delivered_once():
-    cluster = Cluster(1, topics=10)
+    cluster = Cluster(1, max_topics=10)
     a, b, c = cluster.specs
     for number in range(40):
         cluster.send((a, b)[number % 2], Atom(f"room{number}"))

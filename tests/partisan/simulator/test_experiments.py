@@ -16,8 +16,8 @@ from tests.support.processes import run_python
 
 pytestmark = pytest.mark.slow
 
-SMALL = {"nodes": 100, "settle": 5, "warm_up": 2, "broadcasts": 12, "sources": 5}
-NO_ACQUAINTANCES = {"acquaintances": 0}
+SMALL = {"nodes": 100, "stabilization_cycles": 5, "warm_up": 2, "broadcasts": 12, "sources": 5}
+NO_ACQUAINTANCES = {"max_evicted_peers": 0}
 
 
 def simulate(kind: str, **changes: Any) -> Result:
@@ -33,7 +33,15 @@ def sweep() -> Result:
     """Simulate ten failure levels with 1,000 nodes."""
     levels = [10, 20, 30, 40, 50, 60, 70, 80, 90, 95]
     return run(
-        parse({"kind": "failures", "nodes": 1_000, "settle": 5, "levels": levels, "broadcasts": 14})
+        parse(
+            {
+                "kind": "failures",
+                "nodes": 1_000,
+                "stabilization_cycles": 5,
+                "levels": levels,
+                "broadcasts": 14,
+            }
+        )
     )
 
 
@@ -63,7 +71,7 @@ def test_broadcasts_reach_the_survivors_at_every_failure_level(sweep: Result) ->
 
 
 def test_overlays_are_full_connected_and_symmetric_for_every_seed() -> None:
-    result = simulate("degree", nodes=200, seeds=20, settle=10)
+    result = simulate("degree", nodes=200, seeds=20, stabilization_cycles=10)
 
     assert [row["seed"] for row in rows(result)] == list(range(1, 21))
     for row in rows(result):
@@ -95,7 +103,13 @@ def test_overlays_heal_within_six_cycles() -> None:
 
 def test_overlay_heals_within_four_cycles_after_90_percent_fail() -> None:
     """The paper reports about four cycles. Without acquaintances, a node stays isolated."""
-    scenario = {"nodes": 1_000, "settle": 5, "seed": 2, "levels": [90, 95], "cycles": 4}
+    scenario = {
+        "nodes": 1_000,
+        "stabilization_cycles": 5,
+        "seed": 2,
+        "levels": [90, 95],
+        "cycles": 4,
+    }
     scenario["warm_up"] = 5
 
     with_acquaintances = rows(simulate("healing", **scenario))
@@ -147,7 +161,7 @@ def test_unbiased_neighbor_shortens_paths() -> None:
 
 @pytest.mark.parametrize("kind", ["scamp_v1", "scamp_v2"])
 def test_failures_scenario_supports_scamp(kind: str) -> None:
-    result = simulate("failures", overlay={"kind": kind}, levels=[0, 50], settle=2)
+    result = simulate("failures", overlay={"kind": kind}, levels=[0, 50], stabilization_cycles=2)
 
     none, half = rows(result)
     assert none["later"] > 0.95

@@ -141,7 +141,7 @@ def test_restarted_replica_recovers_all_of_a_large_map() -> None:
     for name in [*replicas.specs][1:]:
         core = replicas.network.nodes[name].core
         assert core is not None
-        core.trees.plumtree.config = PlumtreeConfig(announcements=400)
+        core.trees.plumtree.config = PlumtreeConfig(max_announcements=400)
     replicas.network.crash(first)
     replicas.network.run(SECOND)
     replicas.start(first)

@@ -15,7 +15,7 @@ from heliograph.partisan.wire.messages import Disconnection, IHave, Neighbor
 
 pytestmark = pytest.mark.slow
 
-TREE = PlumtreeConfig(shared=True, memory=16)
+TREE = PlumtreeConfig(shared=True, cache_messages=16)
 
 
 def build_cluster(

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.partisan.simulator.scenario import Scenario, ScenarioError, load, parse
+from heliograph.partisan.simulator.scenario import Overlay, Scenario, ScenarioError, load, parse
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "cluster" / "simulations"
 
@@ -89,3 +89,15 @@ def test_binary_or_missing_file_is_rejected(tmp_path: Path) -> None:
         load(path)
     with pytest.raises(FileNotFoundError):
         load(tmp_path / "none.toml")
+
+
+def test_former_keys_still_load() -> None:
+    overlay = {"attempts": 2, "check": False, "look_over": False, "acquaintances": 7}
+
+    scenario = parse({"kind": "graph", "settle": 3, "overlay": overlay, "tree": {"exchanged": 9}})
+
+    assert scenario.stabilization_cycles == 3
+    assert scenario.overlay == Overlay(
+        max_rejections=2, check_neighbors=False, sweep_passive_view=False, max_evicted_peers=7
+    )
+    assert scenario.tree.exchange_size == 9

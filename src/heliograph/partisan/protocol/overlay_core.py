@@ -444,7 +444,7 @@ class OverlayCore(BaseCore):
     def _ready_messages(self, connection: Connection, messages: list[Message]) -> list[Message]:
         """Buffer messages until the peer's hello, because the overlay needs the sender's name."""
         if connection.peer is None:
-            connection.early += messages[: self.config.early - len(connection.early)]
+            connection.early += messages[: self.config.handshake_backlog - len(connection.early)]
             return []
         early_messages = connection.early
         connection.early = []
@@ -538,7 +538,7 @@ class OverlayCore(BaseCore):
             retry_timer = out.SetTimer(TimerKey("connect", peer.name), peer.retry_at)
             return [retry_timer] if peer.neighbor else []
         if reason == "closed" and peer.neighbor:
-            deadline = now + self.config.grace
+            deadline = now + self.config.disconnect_grace
             return [out.SetTimer(TimerKey("lost", peer.name), deadline)]
         peer.failed_address_count += 1
         if peer.failed_address_count < len(peer.addresses):
@@ -640,7 +640,7 @@ class OverlayCore(BaseCore):
         """Get or create a peer record. Return None for a non-neighbor if the limit is reached."""
         partner = self.peers.get(spec.name)
         if partner is None:
-            limit = self.config.partners + len(self.overlay.neighbors)
+            limit = self.config.max_non_neighbors + len(self.overlay.neighbors)
             if not neighbor and len(self.peers) >= limit:
                 return None
             partner = self.peers[spec.name] = Partner(spec, self.config)

@@ -41,11 +41,11 @@ class RelayConfig(Timed):
 
     ttl: int = 4
     """Maximum number of hops after the first; Erlang Partisan's `relay_ttl` minus one."""
-    most: int = 64
+    max_ttl: int = 64
     """Maximum TTL of a message. A sender lowers a higher one, and a receiver drops the message."""
-    remembered: int = 4_096
+    dedup_cache_size: int = 4_096
     """Size of the deduplication cache."""
-    window: Nanoseconds = 5 * _SECOND
+    dedup_window: Nanoseconds = 5 * _SECOND
     """How long a message stays in that cache. An identical message after that counts as new."""
 
 
@@ -145,8 +145,8 @@ class Relays:
         else:
             reference = RemoteRef(node, named.kind, named.id)
             inner = Forward(reference.padded(nonce.hex()), message).term()
-        self._is_duplicate(node, inner, self.config.most, now)  # in case it comes back
-        ttl = min(self.config.ttl if ttl is None else ttl, self.config.most)
+        self._is_duplicate(node, inner, self.config.max_ttl, now)  # in case it comes back
+        ttl = min(self.config.ttl if ttl is None else ttl, self.config.max_ttl)
         return self._forward(node, inner, ttl, eager)
 
     def received(
@@ -173,11 +173,11 @@ class Relays:
         Returns:
             The next step, or None if the message is dropped.
         """
-        if not 0 <= ttl <= self.config.most:
+        if not 0 <= ttl <= self.config.max_ttl:
             self.statistics.malformed += 1
             return None
         # The first copy may have taken a detour, and have too few hops left to arrive.
-        reach = self.config.most if node == self.name or node in connected else ttl
+        reach = self.config.max_ttl if node == self.name or node in connected else ttl
         if self._is_duplicate(node, message, reach, now):
             self.statistics.duplicates += 1
             return None
@@ -206,7 +206,7 @@ class Relays:
         if earlier is not None and now < earlier.expires_at and reach <= earlier.reach:
             return True
         self._seen.pop(key, None)
-        self._seen[key] = _SeenMessage(now + self.config.window, reach)
-        if len(self._seen) > self.config.remembered:
+        self._seen[key] = _SeenMessage(now + self.config.dedup_window, reach)
+        if len(self._seen) > self.config.dedup_cache_size:
             del self._seen[next(iter(self._seen))]
         return False

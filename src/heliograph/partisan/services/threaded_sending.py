@@ -74,7 +74,7 @@ class ThreadedSender:
             return False
         links = self._messaging.runtime.connections.links.copy().values()
         unsent = outbox.size + max((link.unsent for link in links), default=0)
-        if unsent >= self._messaging.limits.unsent or not self._broadcasts.is_plain(topic):
+        if unsent >= self._messaging.limits.send_buffer or not self._broadcasts.is_plain(topic):
             return False
         encode(topic)  # an invalid name must not get into the cache
         encoded = encode_checked(message, self._messaging.limits.frame)

@@ -99,10 +99,10 @@ def _config(scenario: Scenario) -> HyParViewConfig:
         passive_walk=settings.passive_walk,
         shuffle_active=settings.shuffle_active,
         shuffle_passive=settings.shuffle_passive,
-        attempts=settings.attempts,
-        check_interval=_SECOND if settings.check else None,
-        look_over=settings.look_over,
-        acquaintances=settings.acquaintances,
+        max_rejections=settings.max_rejections,
+        check_interval=_SECOND if settings.check_neighbors else None,
+        sweep_passive_view=settings.sweep_passive_view,
+        max_evicted_peers=settings.max_evicted_peers,
         xbot=XBotConfig(unbiased=settings.unbiased) if settings.xbot else None,
     )
 
@@ -114,8 +114,8 @@ def _tree_config(scenario: Scenario) -> PlumtreeConfig | None:
     return PlumtreeConfig(
         shared=settings.shared,
         threshold=settings.threshold or None,
-        memory=_PLUMTREE_HISTORY_SIZE,
-        announcements=256,
+        cache_messages=_PLUMTREE_HISTORY_SIZE,
+        max_announcements=256,
     )
 
 
@@ -125,7 +125,7 @@ def _new_cluster(scenario: Scenario, rng: Random) -> Cluster:
         latency=scenario.latency,
         detection="reset" if scenario.detection == "reset" else "send",
         keep_alive=scenario.keep_alive,
-        exchanged=scenario.tree.exchanged,
+        exchanged=scenario.tree.exchange_size,
     )
 
 
@@ -143,7 +143,7 @@ def _build(scenario: Scenario, progress: Progress) -> _OverlaySnapshot:
     The last result is cached, so consecutive scenarios with the same overlay only build it once.
     """
     overlay = replace(scenario.overlay, contacts=0)  # contacts don't affect the build
-    key = (scenario.nodes, scenario.seed, scenario.settle, scenario.latency, overlay)
+    key = (scenario.nodes, scenario.seed, scenario.stabilization_cycles, scenario.latency, overlay)
     snapshot = _SNAPSHOT_CACHE.get(key)
     if snapshot is None:
         snapshot = _build_uncached(scenario, progress)
@@ -188,9 +188,9 @@ def _build_joined_cluster(
         if number % _PROGRESS_INTERVAL == 0:
             progress("join", number, scenario.nodes)
     progress("join", scenario.nodes, scenario.nodes)
-    for cycle in range(scenario.settle):
+    for cycle in range(scenario.stabilization_cycles):
         _run_cycle(scenario, cluster, cycle)
-        progress("settle", cycle + 1, scenario.settle)
+        progress("settle", cycle + 1, scenario.stabilization_cycles)
     return cluster
 
 

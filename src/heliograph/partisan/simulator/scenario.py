@@ -63,13 +63,13 @@ class Overlay:
     passive_walk: int = 3
     shuffle_active: int = 3
     shuffle_passive: int = 4
-    attempts: int = 5
-    check: bool = True
+    max_rejections: int = 5
+    check_neighbors: bool = True
     """Whether a node that rejects a neighbor request checks that its neighbors are alive."""
-    look_over: bool = True
+    sweep_passive_view: bool = True
     """Whether a node that loses most of its neighbors announces itself to all passive peers and
     removes the unreachable ones."""
-    acquaintances: int = 128
+    max_evicted_peers: int = 128
     """Number of nodes evicted from the passive view that are remembered."""
     probes: bool = True
     """Whether nodes try to reach lost neighbors in every third membership cycle."""
@@ -91,7 +91,7 @@ class Tree:
     """Whether all roots share one tree, as in the paper. Erlang Partisan has one per root."""
     threshold: int = 7
     """Number of hops that a path must save for the tree to switch to it; 0 disables this."""
-    exchanged: int = 2
+    exchange_size: int = 2
     """Number of recent messages announced to a new neighbor."""
 
 
@@ -107,7 +107,7 @@ class Scenario:
     seed: int = 1
     seeds: int = 1
     """For `degree`: the number of consecutive seeds, starting at `seed`."""
-    settle: int = 50
+    stabilization_cycles: int = 50
     """Number of membership cycles after all nodes have joined, as in the paper."""
     warm_up: int = 5
     """Number of broadcasts before failures start. For `broadcast`, they are the first rows."""
@@ -150,10 +150,10 @@ _OVERLAY: Final = Record(
         passive_walk=Integer(0, 64),
         shuffle_active=Integer(0, 32),
         shuffle_passive=Integer(0, 32),
-        attempts=Integer(1, 10_000),
-        check=Flag(),
-        look_over=Flag(),
-        acquaintances=Integer(0, 10_000),
+        max_rejections=Integer(1, 10_000),
+        check_neighbors=Flag(),
+        sweep_passive_view=Flag(),
+        max_evicted_peers=Integer(0, 10_000),
         probes=Flag(),
         xbot=Flag(),
         unbiased=Integer(0, 1_000),
@@ -167,7 +167,7 @@ _TREE: Final = Record(
         kind=Choice("tree", ("plumtree", "flood")),
         shared=Flag(),
         threshold=Integer(0, 1_000),
-        exchanged=Integer(0, 1_000),
+        exchange_size=Integer(0, 1_000),
     ),
 )
 _SCENARIO: Final = Record(
@@ -180,7 +180,7 @@ _SCENARIO: Final = Record(
             nodes=Integer(2, 99_999),
             seed=Integer(0, _MAX_SEED),
             seeds=Integer(1, 10_000),
-            settle=Integer(0, 10_000),
+            stabilization_cycles=Integer(0, 10_000),
             warm_up=Integer(0, 10_000),
             broadcasts=Integer(1, 100_000),
             senders=Choice("sender", ("random", "one")),

@@ -226,7 +226,7 @@ class ConnectionManager:
         self._dispatch(inputs.Disconnected(link.number, "protocol_error"))
 
     def disconnect(self, number: int, reason: str) -> None:
-        """Cancel a dial or close a link, and abort it if that exceeds `Limits.closing`.
+        """Cancel a dial or close a link, and abort it if that exceeds `Limits.shutdown_timeout`.
 
         This doesn't notify the protocol core.
         """

@@ -80,7 +80,7 @@ class ConnectionTable:
     def is_congested(self, number: int) -> bool:
         """Return whether a connection has reached its limit of unsent data."""
         link = self.links.get(number)
-        return link is not None and link.unsent >= self._limits.unsent
+        return link is not None and link.unsent >= self._limits.send_buffer
 
     # -- Closing -----------------------------------------------------------------------------------
 
@@ -89,8 +89,8 @@ class ConnectionTable:
         return any(link.close_reason is not None for link in self.links.values())
 
     def set_abort_timer(self, link: Link, reason: str) -> None:
-        """Abort a link unless it closes within `Limits.closing`."""
-        deadline = self._loop.now() + int(self._limits.closing * 1e9)
+        """Abort a link unless it closes within `Limits.shutdown_timeout`."""
+        deadline = self._loop.now() + int(self._limits.shutdown_timeout * 1e9)
         self._abort_timers.set(link.number, deadline, partial(link.abort, reason))
 
     def cancel_abort_timers(self) -> None:

@@ -47,7 +47,7 @@ class LinkContext:
         self.call_soon: Callable[[Callable[[], object]], object] = loop.call_soon
         self.now: Callable[[], int] = loop.now
         self.max_frame: int = setup.limits.frame
-        self.max_unsent: int = setup.limits.unsent
+        self.max_unsent: int = setup.limits.send_buffer
         self.reply_expected: bool = False
         self.read_buffer: memoryview = memoryview(bytearray(READ_SIZE))
         self.receiver: Receiver = receiver

@@ -16,7 +16,7 @@ class RefusalWarnings:
     """Warns about a refusal that outlasts a graceful shutdown, which refuses messages too.
 
     Args:
-        closing_s: `Limits.closing`. A peer gets twice as long, for closing its connections.
+        closing_s: `Limits.shutdown_timeout`. A peer gets twice as long to close its connections.
     """
 
     def __init__(

@@ -52,12 +52,17 @@ def node(
     seed: int = 1,
     **options: Any,
 ) -> HyParView:
+    settings: dict[str, Any] = {
+        "active": 2,
+        "passive": passive_size,
+        "probes_per_promotion": 0,
+        "sweep_passive_view": False,
+        **options,
+    }
     return HyParView(
         ME,
         random=random.Random(seed),
-        config=HyParViewConfig(
-            **{"active": 2, "passive": passive_size, "restless": 0, "look_over": False, **options}
-        ),
+        config=HyParViewConfig(**settings),
         neighbors=[node_spec(number) for number in neighbors],
         passive=[node_spec(number) for number in passive],
         acquaintances=[node_spec(number) for number in former_peers],
@@ -127,7 +132,7 @@ def test_passive_peer_displaced_by_an_evicted_neighbor_becomes_an_acquaintance()
 
 
 def test_acquaintance_list_is_bounded() -> None:
-    overlay = node(1, 2, passive=range(10, 14), acquaintances=3)
+    overlay = node(1, 2, passive=range(10, 14), max_evicted_peers=3)
 
     for number in range(20, 40, 2):
         receive(overlay, 3, Shuffle((node_spec(number), node_spec(number + 1)), 0, node_spec(3)))
@@ -135,7 +140,7 @@ def test_acquaintance_list_is_bounded() -> None:
     assert len(acquaintance_numbers(overlay)) == 3
 
 
-@pytest.mark.parametrize("options", [{"acquaintances": 0}, {"emulate_erlang": True}])
+@pytest.mark.parametrize("options", [{"max_evicted_peers": 0}, {"emulate_erlang": True}])
 def test_acquaintances_can_be_disabled(options: dict[str, Any]) -> None:
     overlay = node(1, 2, passive=range(10, 14), former_peers=(5,), **options)
 
@@ -145,8 +150,8 @@ def test_acquaintances_can_be_disabled(options: dict[str, Any]) -> None:
 
 
 def test_negative_acquaintance_limit_is_rejected() -> None:
-    with pytest.raises(ValueError, match="acquaintances is -1; it must not be below 0"):
-        HyParViewConfig(acquaintances=-1)
+    with pytest.raises(ValueError, match="max_evicted_peers is -1"):
+        HyParViewConfig(max_evicted_peers=-1)
 
 
 # --- retrying acquaintances ---
@@ -314,7 +319,7 @@ def has_isolated_node_with_a_live_acquaintance(network: OverlayNetwork) -> bool:
 
 def network_after_mass_failure(seed: int, acquaintances: int, survivors: int = 6) -> OverlayNetwork:
     """Return a network of 100 nodes with small views, in which most have just failed."""
-    config = HyParViewConfig(active=3, passive=6, acquaintances=acquaintances)
+    config = HyParViewConfig(active=3, passive=6, max_evicted_peers=acquaintances)
     network = OverlayNetwork(lambda spec, rng: HyParView(spec, random=rng, config=config), seed)
     contact = network.add(0)
     for number in range(1, 100):
@@ -366,7 +371,7 @@ class ChurnMachine(RuleBasedStateMachine):
 
     def __init__(self) -> None:
         super().__init__()
-        config = HyParViewConfig(active=2, passive=3, acquaintances=self.MAX_ACQUAINTANCES)
+        config = HyParViewConfig(active=2, passive=3, max_evicted_peers=self.MAX_ACQUAINTANCES)
         self.network = OverlayNetwork(lambda spec, rng: HyParView(spec, random=rng, config=config))
         self.left: set[Atom] = set()
         self.network.add(0)

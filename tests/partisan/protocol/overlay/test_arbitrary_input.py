@@ -106,7 +106,9 @@ def assert_consistent_view(overlay: on.Overlay, inputs: list[on.Input], max_neig
 @settings(max_examples=150, deadline=None)
 @given(st.lists(events, max_size=40), st.integers(0, 99))
 def test_hyparview_stays_consistent_on_arbitrary_input(inputs: list[on.Input], seed: int) -> None:
-    config = HyParViewConfig(active=3, passive=6, xbot=XBotConfig(), disconnections=8, denied=4)
+    config = HyParViewConfig(
+        active=3, passive=6, xbot=XBotConfig(), max_disconnect_ids=8, max_failed_peers=4
+    )
     overlay = HyParView(
         ME,
         random=random.Random(seed),
@@ -127,7 +129,7 @@ def test_scamp_and_fixed_topologies_stay_consistent_on_arbitrary_input(
     inputs: list[on.Input], seed: int
 ) -> None:
     for kind in (ScampV1, ScampV2):
-        scamp = kind(ME, random=random.Random(seed), config=ScampConfig(view=5))
+        scamp = kind(ME, random=random.Random(seed), config=ScampConfig(max_view_size=5))
         assert_consistent_view(scamp, inputs, 12)
     assert_consistent_view(Static(ME, PEERS), inputs, 12)
     assert_consistent_view(ClientServer(ME, "server"), inputs, 12)
@@ -142,7 +144,7 @@ def test_plumtree_stays_bounded_on_arbitrary_messages(
     delivered: list[object] = []
     ids = iter(range(10_000))
     cache = MessageCache(delivered.append, lambda: next(ids), limit=8)
-    config = PlumtreeConfig(trees=3, announcements=4, memory=4)
+    config = PlumtreeConfig(max_trees=3, max_announcements=4, cache_messages=4)
     tree = Plumtree(ME.name, {MODULE: cache}, random=random.Random(1), config=config)
     for spec in PEERS[: 4 if has_few_neighbors else 12]:
         tree.neighbor_up(spec.name, 0)

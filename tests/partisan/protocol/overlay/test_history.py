@@ -56,11 +56,11 @@ def test_departure_expires_after_a_timeout_or_with_a_later_epoch() -> None:
     history = NodeHistory(config)
     history.record_departure(A, 3, 1, 0)
 
-    assert history.should_ignore(A, config.deny_for)
+    assert history.should_ignore(A, config.failed_quarantine)
     assert history.should_ignore(A, 0, epoch=3)
     assert not history.should_ignore(A, 0, epoch=4)
     history.record_departure(A, 3, 1, 0)
-    assert not history.should_ignore(A, config.departed_for)
+    assert not history.should_ignore(A, config.departed_quarantine)
 
 
 @pytest.mark.medium
@@ -68,7 +68,9 @@ def test_departure_expires_after_a_timeout_or_with_a_later_epoch() -> None:
 def test_disconnect_ids_increase_despite_eviction(
     steps: list[tuple[int, bool]],
 ) -> None:
-    history = NodeHistory(HyParViewConfig(disconnections=3, denied=2, departed=2))
+    history = NodeHistory(
+        HyParViewConfig(max_disconnect_ids=3, max_failed_peers=2, max_departed_peers=2)
+    )
     last: dict[int, Disconnection] = {}
     for node, lost in steps:
         name = Atom(f"n{node}")

@@ -330,7 +330,7 @@ def test_rejection_triggers_a_request_to_the_next_passive_peer(without_exchange:
 
 
 def test_requests_pause_after_too_many_rejections() -> None:
-    overlay = node(1, passive=range(2, 20), attempts=2, active=1)
+    overlay = node(1, passive=range(2, 20), max_rejections=2, active=1)
     effects = overlay.handle(on.Lost(node_spec(1).name), 0)
     for _ in range(2):
         ((name, _),) = sent_messages(effects)
@@ -500,7 +500,7 @@ def test_failed_node_can_return(route: str) -> None:
         overlay.handle(on.Met(node_spec(1).name), now)
         comeback = ForwardJoin(node_spec(1), UNDEFINED, 1, 0, node_spec(1))
     else:
-        now = overlay.config.deny_for
+        now = overlay.config.failed_quarantine
         comeback = ForwardJoin(node_spec(1), UNDEFINED, 1, 0, node_spec(1))
 
     assert neighbor_changes(receive(overlay, 1, comeback, now))
@@ -605,7 +605,7 @@ def test_departed_node_can_return_on_its_own_initiative(route: str) -> None:
         comeback = NeighborAccepted(node_spec(1), UNDEFINED, disconnect_id, ())
     elif route == "time":
         comeback = ForwardJoin(node_spec(1), UNDEFINED, 1, 0, node_spec(2))
-        now = remaining.config.departed_for
+        now = remaining.config.departed_quarantine
 
     assert neighbor_changes(remaining.handle(on.Received(None, comeback), now)) == [
         (node_spec(1).name, "up")
@@ -876,8 +876,8 @@ def test_passive_peer_that_closes_its_connection_is_retained() -> None:
 def test_zero_size_limits_are_rejected() -> None:
     with pytest.raises(ValueError, match="active is 0; it must be at least 1"):
         HyParViewConfig(active=0)
-    with pytest.raises(ValueError, match="denied is 0; it must be at least 1"):
-        HyParViewConfig(denied=0)
+    with pytest.raises(ValueError, match="max_failed_peers is 0; it must be at least 1"):
+        HyParViewConfig(max_failed_peers=0)
 
 
 def test_xbot_timer_is_ignored_without_xbot() -> None:
@@ -991,7 +991,9 @@ def test_messages_round_trip_through_the_wire_format() -> None:
 
 
 def test_erlang_emulation_sends_one_high_priority_request_at_a_time() -> None:
-    overlay = node(1, 2, 3, passive=(4, 5, 6), active=4, emulate_erlang=True, look_over=False)
+    overlay = node(
+        1, 2, 3, passive=(4, 5, 6), active=4, emulate_erlang=True, sweep_passive_view=False
+    )
 
     effects = overlay.handle(on.Lost(node_spec(1).name), 0)
 

@@ -32,7 +32,7 @@ def handshake_state(*numbers: int, epoch: int = 1) -> Term:
 
 
 def node(*neighbors: int, passive: tuple[int, ...] = (), **options: Any) -> HyParView:
-    settings: dict[str, Any] = {"active": 2, "island": 5, **options}
+    settings: dict[str, Any] = {"active": 2, "partition_check_size": 5, **options}
     return HyParView(
         node_spec(0),
         random=random.Random(1),
@@ -158,7 +158,7 @@ def test_surveys_are_disabled_by_erlang_emulation_or_a_zero_size() -> None:
 
     assert "survey" in timers(node())
     assert "survey" not in timers(node(emulate_erlang=True))
-    assert "survey" not in timers(node(island=0))
+    assert "survey" not in timers(node(partition_check_size=0))
 
 
 @pytest.mark.thorough
@@ -177,7 +177,7 @@ def test_separate_rings_merge(sizes: tuple[int, ...], seed: int) -> None:
         return HyParView(
             spec,
             random=rng,
-            config=HyParViewConfig(active=2, restless=0, look_over=False),
+            config=HyParViewConfig(active=2, probes_per_promotion=0, sweep_passive_view=False),
             neighbors=[node_spec(peer) for peer in rings[number]],
             passive=[node_spec(peer) for peer in others],
         )

@@ -41,7 +41,7 @@ def node(*neighbors: int, passive: Any = (), seeds: Any = (), **options: Any) ->
     return HyParView(
         ME,
         random=random.Random(1),
-        config=HyParViewConfig(**{"active": 2, "restless": 0, **options}),
+        config=HyParViewConfig(**{"active": 2, "probes_per_promotion": 0, **options}),
         neighbors=[node_spec(number) for number in neighbors],
         passive=[node_spec(number) for number in passive],
         seeds=[node_spec(number) for number in seeds],
@@ -102,15 +102,15 @@ def test_node_with_few_neighbors_sends_a_high_priority_request() -> None:
 
 
 def test_full_node_rarely_sends_a_high_priority_request() -> None:
-    restless = node(1, 3, passive=(2,), restless=20)
+    full_node = node(1, 3, passive=(2,), probes_per_promotion=20)
 
     request_counts = [
-        len(neighbor_requests(restless.handle(on.Fired("probe"), 0))) for _ in range(1)
+        len(neighbor_requests(full_node.handle(on.Fired("probe"), 0))) for _ in range(1)
     ]
     for number in range(1, 600):
-        restless.handle(on.Fired("promotion"), number * 10 * SECOND_NS)
+        full_node.handle(on.Fired("promotion"), number * 10 * SECOND_NS)
         request_counts.append(
-            len(neighbor_requests(restless.handle(on.Fired("probe"), number * 10 * SECOND_NS)))
+            len(neighbor_requests(full_node.handle(on.Fired("probe"), number * 10 * SECOND_NS)))
         )
 
     assert 10 <= sum(request_counts) <= 60  # 30 are expected
@@ -221,7 +221,7 @@ def test_sweep_waits_for_an_unresponsive_peer_until_the_next_promotion() -> None
 
 
 def test_sweep_can_be_disabled() -> None:
-    assert after_failures(look_over=False)[1] == []
+    assert after_failures(sweep_passive_view=False)[1] == []
 
 
 def test_infrequent_losses_do_not_trigger_a_sweep() -> None:

@@ -133,7 +133,7 @@ def test_keep_probability_decreases_with_the_view_size() -> None:
 
 
 def test_full_view_keeps_no_subscription() -> None:
-    full = node(ScampV1, 1, 2, view=2)
+    full = node(ScampV1, 1, 2, max_view_size=2)
 
     assert neighbor_changes(receive(full, 1, ForwardSubscription(node_spec(3)))) == []
 
@@ -148,7 +148,7 @@ def test_node_forwards_its_own_subscription() -> None:
 
 
 def test_subscription_is_dropped_after_too_many_passes() -> None:
-    overlay = node(ScampV1, 1, 2, passes=2)
+    overlay = node(ScampV1, 1, 2, max_forwards=2)
     for _ in range(2):
         assert sent_messages(receive(overlay, 1, ForwardSubscription(node_spec(2))))
 
@@ -177,7 +177,7 @@ def test_erlang_emulation_may_forward_a_subscription_to_its_subscriber() -> None
 
 
 def test_subscription_history_is_bounded() -> None:
-    overlay = node(ScampV1, 1, keeps=False, view=3)
+    overlay = node(ScampV1, 1, keeps=False, max_view_size=3)
     for number in range(10, 20):
         receive(overlay, 1, ForwardSubscription(node_spec(number)))
 
@@ -294,7 +294,7 @@ def test_isolated_node_does_not_rejoin_via_a_departed_node() -> None:
 
 
 def test_ping_senders_are_bounded() -> None:
-    overlay = node(ScampV1, 1, view=2)
+    overlay = node(ScampV1, 1, max_view_size=2)
     for number in (2, 3, 4):
         receive(overlay, number, ScampPing(node_spec(number)))
     for number in (4, 3, 1):
@@ -405,7 +405,7 @@ def test_replacement_takes_the_place_of_the_departed_node() -> None:
 
 
 def test_in_view_is_bounded() -> None:
-    overlay = node(ScampV2, view=2)
+    overlay = node(ScampV2, max_view_size=2)
     assert isinstance(overlay, ScampV2)
     for number in (1, 2, 3):
         receive(overlay, number, KeepSubscription(node_spec(number)))
@@ -477,7 +477,7 @@ def test_views_have_logarithmic_size_and_connect_the_cluster(kind: Kind, seed: i
     assert 8 < sum(map(len, graph)) / 60 < 40  # (c + 1) ln 60 is 25
 
 
-@pytest.mark.parametrize(("name", "value"), [("view", 0), ("copies", -1)])
+@pytest.mark.parametrize(("name", "value"), [("max_view_size", 0), ("copies", -1)])
 def test_config_warns_of_a_size_below_its_minimum(name, value):
     with pytest.warns(UserWarning, match=name) as warned:
         ScampConfig(**{name: value})

@@ -61,7 +61,7 @@ class Islands:
         if peer != self._visiting:
             return []
         self._visiting = None
-        peer_view = _parse_active_view(state, views.config.exchange)
+        peer_view = _parse_active_view(state, views.config.max_exchange_size)
         if peer_view is None or self._initial_neighbors != views.neighbors.keys():
             return self._abort()  # the views are changing
         if run_of(state) is not None:
@@ -70,7 +70,7 @@ class Islands:
             if spec.name != views.name and spec.name not in self._seen:
                 self._seen[spec.name] = spec
                 self._frontier.append(spec)
-        if len(self._seen) >= views.config.island:
+        if len(self._seen) >= views.config.partition_check_size:
             return self._abort()
         return self._visit_next() if self._frontier else self._finish(views, now)
 

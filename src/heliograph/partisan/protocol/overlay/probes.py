@@ -114,13 +114,13 @@ class Probes:
     def on_neighbor_lost(self, views: Neighborhood, spec: NodeSpec, now: int) -> list[Effect]:
         """Record a failed neighbor, and sweep the passive view if this is a mass failure."""
         config = views.config
-        insert_bounded(self.lost, spec.name, spec, config.remembered)
-        if self._losses_since is None or now >= self._losses_since + config.deny_for:
+        insert_bounded(self.lost, spec.name, spec, config.max_lost_neighbors)
+        if self._losses_since is None or now >= self._losses_since + config.failed_quarantine:
             self._losses_since = now
             self._loss_count = 0
         self._loss_count += 1
         threshold = max(_MIN_MASS_FAILURE_LOSSES, (config.active + 1) // 2)
-        if not config.look_over or self._loss_count != threshold or self._sweep_queue:
+        if not config.sweep_passive_view or self._loss_count != threshold or self._sweep_queue:
             return []
         views.statistics.looked_over += 1
         passive = list(views.passive.values())
@@ -151,8 +151,9 @@ class Probes:
             *self._request_one(views, list(self.lost.values()), now),
         ]
         config = views.config
-        # Whatever the size of the active view, one in `restless` rounds sends a request.
-        probe_anyway = config.restless and views.random.random() * config.restless < 1
+        # Whatever the size of the active view, an occasional round sends a request.
+        rounds = config.probes_per_promotion
+        probe_anyway = rounds and views.random.random() * rounds < 1
         if probe_anyway or 2 * len(views.neighbors) < config.active:
             effects += self._request_one(views, list(views.passive.values()), now)
         return [*effects, *self._shuffle_with_seed(views)]
