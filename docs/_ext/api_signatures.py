@@ -15,9 +15,15 @@ from sphinx.pycode import ModuleAnalyzer
 # Internal parameters and attributes, by function or class.
 UNLISTED = {
     "Aggregate": {"workers"},
+    "ImpossibleValueError": {"again"},
+    "Network": {"chance"},
+    "PollGroup": {"follows"},
     "Receiver": {"intake"},
-    "SimulatedNode": {"core", "judged"},
+    "SimulatedNode": {"core", "judged", "persisted"},
+    "UndecodedError": {"again"},
+    "Unit": {"operation"},
     "awrite": {"origin"},
+    "encode": {"within"},
     "read": {"origin"},
     "write": {"origin"},
 }

@@ -23,13 +23,10 @@ _log: Final = logging.getLogger("heliograph.partisan")
 
 
 class Manager(ABC):
-    """Selects a node's neighbors. All nodes of a cluster must use the same kind of manager.
-
-    Attributes:
-        mesh: Whether every member is a neighbor, in which case no overlay is created.
-    """
+    """Selects a node's neighbors. All nodes of a cluster must use the same kind of manager."""
 
     mesh: ClassVar[bool] = False
+    """Whether every member is a neighbor, in which case no overlay is created."""
 
     async def prepare(self) -> None:  # noqa: B027 - most managers have nothing to prepare
         """Resolve any required addresses before the node starts.
