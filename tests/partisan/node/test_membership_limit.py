@@ -32,7 +32,7 @@ async def test_join_of_a_full_membership_raises_without_waiting(method):
         hub = await start_full_hub(nodes)
         job = await nodes.start("job")
 
-        with anyio.fail_after(5), pytest.raises(JoinError, match=r"ProtocolConfig\.members"):
+        with anyio.fail_after(5), pytest.raises(JoinError, match=r"ProtocolConfig\.max_members"):
             await getattr(job, method)(hub.name, hub.listen_addrs, timeout=60)
 
 
@@ -55,7 +55,7 @@ async def test_join_raises_after_a_restart_at_a_new_address_with_a_full_state_fi
         job = await nodes.restart(job, new_address=True)
         await anyio.sleep(1)
 
-        with pytest.raises(JoinError, match=r"ProtocolConfig\.members"):
+        with pytest.raises(JoinError, match=r"ProtocolConfig\.max_members"):
             await job.join(hub.name, hub.listen_addrs)
 
 
