@@ -115,3 +115,8 @@ def wait_across_reload(page: Page, condition: str) -> Any:
         except RuntimeError:  # the navigation destroyed the script's context
             continue
     return page.wait(condition)
+
+
+def wait_for_text(page: Page, selector: str, text: str) -> None:
+    """Wait until the first element that matches `selector` contains `text`."""
+    page.wait(f"document.querySelector({selector!r})?.textContent.includes({text!r})")

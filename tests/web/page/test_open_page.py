@@ -12,6 +12,7 @@ from heliograph.apps.page import ReceivedPage
 from heliograph.web.history import Series
 from heliograph.web.history import history as history_module
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
+from tests.web.page.layout_checks import wait_for_text
 
 pytestmark = pytest.mark.slow
 
@@ -22,10 +23,6 @@ TWO_HOURS_MS = 2 * 3_600_000
 def received():
     with ReceivedPage(Address("127.0.0.1", 0)) as received_page:
         yield received_page
-
-
-def wait_for_text(page, selector, text):
-    page.wait(f"document.querySelector({selector!r})?.textContent.includes({text!r})")
 
 
 def write_request(history, trace_id, name, start=NOW_NS):
