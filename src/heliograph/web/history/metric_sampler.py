@@ -8,10 +8,10 @@ snapshot, and any other metric as its value.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, Final
 
-from heliograph.metrics.aggregate import attached, instrument_of
+from heliograph.metrics.aggregate import Aggregate, attached, instrument_of
 from heliograph.metrics.points import (
     ExponentialPoint,
     HistogramPoint,
@@ -25,7 +25,8 @@ from heliograph.otel.auto_instrumentation.prometheus_metrics import prometheus_c
 from heliograph.web.history.batches import Series
 from heliograph.web.panels import display_data as shapes
 
-_MAX_SERIES_PER_WORKER: Final = 500
+MAX_SERIES_PER_WORKER: Final = 500
+"""Further series are left out of a snapshot."""
 _QUANTILES: Final = {"p50": 0.5, "p95": 0.95, "p99": 0.99}
 
 
@@ -34,13 +35,22 @@ class MetricSampler:
 
     def __init__(self) -> None:
         self._last: dict[str, tuple[int, Any]] = {}
+        self._unshared: list[Aggregate] = []
 
-    def snapshot(self) -> list[Series]:
-        """Return a snapshot of every series in this process, up to the limit."""
+    def snapshot(self, *, is_final: bool = False) -> list[Series]:
+        """Return a snapshot of every series in this process, up to the limit.
+
+        Shutdown detaches the aggregates before the final snapshot, which therefore also reads those
+        of the previous one. Multiprocess metrics are exempt, because they outlive the process.
+        """
+        aggregates = attached()
+        if is_final:
+            aggregates = list(dict.fromkeys([*self._unshared, *aggregates]))
+        self._unshared = [aggregate for aggregate in aggregates if aggregate.workers is None]
         series: list[Series] = []
         last, self._last = self._last, {}
-        for sender, metric, point in _iter_points():
-            if len(series) == _MAX_SERIES_PER_WORKER:
+        for sender, metric, point in _iter_points(aggregates):
+            if len(series) == MAX_SERIES_PER_WORKER:
                 break
             series.append(self._build_series(sender, metric, point, last))
         return series
@@ -76,10 +86,10 @@ class MetricSampler:
         return Series(data, rate)
 
 
-def _iter_points() -> Iterator[tuple[str, MetricPoints, Point]]:
+def _iter_points(aggregates: Iterable[Aggregate]) -> Iterator[tuple[str, MetricPoints, Point]]:
     """Yield the name of the reporting process, the metric and the data point for each series."""
     process = str(os.getpid())
-    for aggregate in attached():
+    for aggregate in aggregates:
         # With multiprocess metrics, one worker writes the aggregate for all of them.
         if aggregate.workers is None or aggregate.workers.exports():
             sender = process if aggregate.workers is None else "all"
