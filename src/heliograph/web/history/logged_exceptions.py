@@ -17,6 +17,8 @@ LOGGED_FAILURE: Final = (
     "(SELECT failure FROM logged_exception WHERE trace = trace.id ORDER BY log DESC LIMIT 1)"
 )
 """SQL: the last exception that was logged in the trace of a `trace` row, or NULL."""
+# FastAPI also reports a failed background task with this event, and no span records that exception.
+_UNHANDLED_EXCEPTION_EVENT: Final = "http.server.request.exception"
 
 
 class LoggedException(NamedTuple):
@@ -44,7 +46,9 @@ class LogRow(NamedTuple):
 
 def _find_exception(record: Mapping[str, Any]) -> LoggedException | None:
     # heliograph exports the exception of a span as an event, which the span already accounts for.
-    if record["severity"] < ERROR_SEVERITY or record["name"].endswith(".exception"):
+    name = record["name"]
+    is_span_event = name.endswith(".exception") and name != _UNHANDLED_EXCEPTION_EVENT
+    if record["severity"] < ERROR_SEVERITY or is_span_event:
         return None
     if not (text := format_exception(record["attributes"])):
         return None
