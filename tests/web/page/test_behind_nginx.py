@@ -140,7 +140,7 @@ def test_link_logs_in_and_leaves_no_token_behind(service, nginx, chromium, tmp_p
         assert attributes == ["/ops/token", True, "Lax", tls]
 
         page.do(f"location.hash = 'token={TOKEN}'")  # the same link, when already logged in
-        page.wait("location.hash === ''")
+        wait_across_reload(page, f"location.hash === '' && {LIVE}")
         page.call("Network.clearBrowserCookies")
         page.wait("document.querySelector('#error-banner').innerText.includes('Reload the page')")
 

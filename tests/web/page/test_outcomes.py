@@ -270,7 +270,9 @@ def test_websocket_is_neither_a_request_nor_slow(write):
     attributes = {"url.scheme": "wss", "http.request.method": "GET"}
     call = build_span("query", "request", kind="client", attributes={"db.system": "sqlite"})
     history = write(call, request(end=NOW_NS + 60 * SECOND, attributes=attributes))
-    assert history.latest(0, LIMITS)["overview"] == {"minutes": [], "troubles": []}
+    overview = history.latest(0, LIMITS)["overview"]
+    assert overview["minutes"] == []
+    assert overview["troubles"] == []
     assert history.routes() == []
 
 

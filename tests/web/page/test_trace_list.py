@@ -54,7 +54,9 @@ def test_trace_list_filters_and_pauses_during_interaction(
     page.press("Tab")
     page.wait("document.querySelector('#trace-list :focus-visible')")
     received.history.write([("t9", build_span("new", start=NOW_NS + 10**9))], [], build_worker())
-    page.wait("document.querySelector('#traces-status').textContent === '4 of 4 traces, paused'")
+    page.wait(
+        "document.querySelector('#traces-status').textContent === '4 of 4 recent traces, paused'"
+    )
     assert listed_names(page)[0] == "again"
     page.do("document.activeElement.blur()")
     page.wait("document.querySelector('#trace-list .what').textContent === 'new'")

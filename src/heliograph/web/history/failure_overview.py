@@ -101,9 +101,11 @@ class _Group:
     latest_at_ms: int
     is_possible_cause: bool = False
     is_logged: bool = False
+    has_untraced: bool = False
     count: int = 0
     max_duration_ns: int = 0
     routes: set[str] = field(default_factory=set)
+    messages: set[str] = field(default_factory=set)
 
     def sort_key(self) -> tuple[bool, bool, int]:
         """Return a key that puts failures first, then logged exceptions, each by frequency."""
@@ -119,10 +121,12 @@ class _Group:
             "failed": self.outcome == _OUTCOME_FAILED,
             "handled": self.outcome == _OUTCOME_HANDLED,
             "logged": self.is_logged,
+            "untraced": self.has_untraced,
             "count": self.count,
             "at": self.latest_at_ms,
             "took": self.max_duration_ns,
             "routes": len(self.routes),
+            "messages": len(self.messages),
         }
 
 
@@ -144,16 +148,28 @@ def overview(connection: sqlite3.Connection, since: int, complete_since: int) ->
     count. It omits everything up to the change number `complete_since`, because some of those
     requests have been evicted, and the remaining ones would give a wrong error rate.
 
-    `troubles` lists the groups, each with its latest trace and its number of routes. `handled`
-    marks errors that didn't fail a request. `logged` marks handled errors that only appear in a log
-    record, which may have no trace. `possible_cause` marks a failure whose error wasn't recorded on
+    `troubles` lists the groups, each with its latest trace and its number of distinct routes and
+    messages. `handled` marks errors that didn't fail a request. `logged` marks handled errors that
+    only appear in log records, and `untraced` that some of those have no trace. `name` is empty if
+    the latest has no stored trace. `possible_cause` marks a failure whose error wasn't recorded on
     the request's own span.
+
+    The other keys report what is incomplete: `counted_since` is `complete_since` if that shortens
+    the period, `grouped_limit` is set if only that many of the latest occurrences were grouped, and
+    `omitted_groups` counts the groups that aren't listed.
     """
     minutes = connection.execute(_SELECT_MINUTES, (max(since, complete_since),)).fetchall()
     requests = _load_retained(connection, since)
-    groups = _group_requests(requests) + _group_logged_exceptions(connection, since, requests)
+    exceptions = [_LoggedException(*row) for row in connection.execute(_SELECT_LOGGED, (since,))]
+    groups = _group_requests(requests) + _group_logged_exceptions(exceptions, requests)
     groups.sort(key=_Group.sort_key)
-    return {"minutes": minutes, "troubles": [group.as_json() for group in groups[:_MAX_GROUPS]]}
+    return {
+        "minutes": minutes,
+        "troubles": [group.as_json() for group in groups[:_MAX_GROUPS]],
+        "counted_since": complete_since if complete_since > since else None,
+        "grouped_limit": _MAX_TRACES if _MAX_TRACES in {len(requests), len(exceptions)} else None,
+        "omitted_groups": len(groups[_MAX_GROUPS:]),
+    }
 
 
 def _load_retained(connection: sqlite3.Connection, since: int) -> list[RetainedRequest]:
@@ -177,12 +193,32 @@ def _group_requests(requests: Collection[RetainedRequest]) -> list[_Group]:
         group = groups[key]
         group.count += 1
         group.routes.add(request.name)
+        group.messages.add(request.failure)
         group.max_duration_ns = max(group.max_duration_ns, request.duration_ns)
     return list(groups.values())
 
 
+def _without_repeats(exceptions: Collection[_LoggedException]) -> list[_LoggedException]:
+    """Omit the exceptions that are logged again outside their trace, in the same or next second.
+
+    uvicorn does so when a background task fails in a request that has succeeded.
+    """
+    traced = {
+        (logged.failure, logged.location, logged.logged_at_ms // 1000 + delay_s)
+        for logged in exceptions
+        if logged.trace_id is not None
+        for delay_s in (0, 1)
+    }
+    return [
+        logged
+        for logged in exceptions
+        if logged.trace_id is not None
+        or (logged.failure, logged.location, logged.logged_at_ms // 1000) not in traced
+    ]
+
+
 def _group_logged_exceptions(
-    connection: sqlite3.Connection, since: int, requests: Collection[RetainedRequest]
+    exceptions: Collection[_LoggedException], requests: Collection[RetainedRequest]
 ) -> list[_Group]:
     """Group the logged exceptions that `requests` don't already account for.
 
@@ -191,15 +227,14 @@ def _group_logged_exceptions(
     """
     listed = {(class_name(request.failure), request.location or "") for request in requests}
     groups: dict[str, _Group] = {}
-    for row in connection.execute(_SELECT_LOGGED, (since,)):
-        logged = _LoggedException(*row)
+    for logged in _without_repeats(exceptions):
         if logged.is_error_of_request():
             continue
         if not logged.request_name and (class_name(logged.failure), logged.location) in listed:
             continue
         if logged.fingerprint not in groups:
             groups[logged.fingerprint] = _Group(
-                trace_id=logged.trace_id if logged.request_name else "",
+                trace_id=logged.trace_id or "",
                 name=logged.request_name,
                 failure=logged.failure,
                 location=logged.location,
@@ -209,6 +244,8 @@ def _group_logged_exceptions(
             )
         group = groups[logged.fingerprint]
         group.count += 1
+        group.messages.add(logged.failure)
+        group.has_untraced |= logged.trace_id is None
         if logged.request_name:
             group.routes.add(logged.request_name)
     return list(groups.values())

@@ -30,7 +30,7 @@ from heliograph.web.history.pruning import RETENTION_MS, evicted_until, prune
 from heliograph.web.history.regressions import changes
 from heliograph.web.history.request_fields import apply_filter, choices
 from heliograph.web.history.route_statistics import route_statistics
-from heliograph.web.history.search import search
+from heliograph.web.history.search import has_whole_words, search
 from heliograph.web.history.stored_traces import (
     cache_displayed_spans,
     find_large_failures,
@@ -45,6 +45,8 @@ _NO_FILTER: Final[Mapping[str, str]] = {}
 _PAGE_SIZE_BYTES: Final = 4096
 _MIN_PAGES: Final = 256
 _MAX_SERIES_PER_METRIC: Final = 100
+# A shorter prefix of a trace ID would often match an order number by chance.
+_MIN_ID_PREFIX_LENGTH: Final = 8
 _WORKER_COLUMNS: Final = ("id", "name", "since", "seen", "ended", "taken", "dropped")
 
 
@@ -334,7 +336,8 @@ class History:
     ) -> dict[str, Any]:
         """Return the traces and log records that contain every word of a query, newest first.
 
-        The words may be in any of a trace's spans and log records. A trace also matches by its ID.
+        The words may be in any of a trace's spans and log records. A trace also matches by its ID,
+        or the start of it. `exact` marks the traces that match by ID or by whole words.
 
         Args:
             text: The query.
@@ -351,10 +354,14 @@ class History:
                 for row_id in matches.logs
                 for (data,) in connection.execute("SELECT data FROM log WHERE id = ?", (row_id,))
             ]
-            possible_id = text.strip().strip('"').lower()
+            matching_ids = _match_trace_ids(connection, text, most)
             traces = [
-                summary
-                for trace_id in dict.fromkeys((possible_id, *matches.traces))
+                {
+                    **summary,
+                    "exact": trace_id in matching_ids
+                    or has_whole_words(connection, trace_id, text),
+                }
+                for trace_id in dict.fromkeys((*matching_ids, *matches.traces))
                 for summary in load_summaries(connection, "id = ?", trace_id)
             ]
         return {"traces": traces, "logs": logs, "rest": matches.rest}
@@ -362,6 +369,16 @@ class History:
 
 def _now_ms() -> int:
     return time.time_ns() // 1_000_000
+
+
+def _match_trace_ids(connection: sqlite3.Connection, text: str, limit: int) -> list[str]:
+    """Return the IDs that equal a query, or that start with it if it is long enough."""
+    first = text.strip().strip('"').lower()
+    last = f"{first}g" if len(first) >= _MIN_ID_PREFIX_LENGTH else first  # "g" follows hex digits
+    rows = connection.execute(
+        "SELECT id FROM trace WHERE id BETWEEN ? AND ? LIMIT ?", (first, last, limit)
+    )
+    return [trace_id for (trace_id,) in rows]
 
 
 def _load_new_logs(

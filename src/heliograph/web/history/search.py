@@ -8,6 +8,7 @@ occasional scan. Decompression releases the GIL, so a search does not stall the 
 from __future__ import annotations
 
 import json
+import re
 import sqlite3
 import time
 from collections.abc import Sequence
@@ -23,6 +24,8 @@ _MAX_ROW_ID: Final = 2**62
 _MAX_CURSOR_DIGITS: Final = 18
 _SELECT_TRACE_CONTENT: Final = """
 SELECT data FROM spans WHERE trace = :id UNION ALL SELECT data FROM log WHERE trace = :id"""
+# Unlike `\b`, this also matches between two punctuation marks.
+_NOT_WITHIN_WORD: Final = rb"(?!(?<=[a-z0-9])[a-z0-9])"
 
 _Term: TypeAlias = tuple[bytes, ...]
 """The lowercase forms in which a word of the query may be stored."""
@@ -58,6 +61,26 @@ def search(
     spans.run(limit, deadline)
     rest = f"{spans.position}-{logs.position}" if spans.position or logs.position else None
     return SearchResult(list(dict.fromkeys(spans.trace_ids + logs.trace_ids)), logs.row_ids, rest)
+
+
+def has_whole_words(connection: sqlite3.Connection, trace_id: str, text: str) -> bool:
+    """Return whether a trace has every word of a query as a whole word: 4711, but not 47110."""
+    query = _Query(text)
+    missing = query.terms
+    for (data,) in connection.execute(_SELECT_TRACE_CONTENT, {"id": trace_id}):
+        content = query.lowercase_text(data)
+        missing = [term for term in missing if not _has_whole_word(content, term)]
+        if not missing:
+            return True
+    return False
+
+
+def _has_whole_word(text: bytes, term: _Term) -> bool:
+    return any(
+        re.search(_NOT_WITHIN_WORD + re.escape(form) + _NOT_WITHIN_WORD, text)
+        for form in term
+        if form in text  # much faster than the pattern
+    )
 
 
 def skip_remaining_logs(cursor: str) -> str:

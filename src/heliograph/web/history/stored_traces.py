@@ -7,7 +7,7 @@ import json
 import sqlite3
 from typing import Any, Final
 
-from heliograph.web.history.logged_exceptions import LOGGED_FAILURE
+from heliograph.web.history.logged_exceptions import ERROR_SEVERITY, LOGGED_FAILURE
 from heliograph.web.history.outcomes import FAILED, IS_POSSIBLE_CAUSE
 from heliograph.web.history.packing import as_json, expand_outline, outline_spans, unpack_log
 from heliograph.web.panels import display_data
@@ -23,6 +23,11 @@ SELECT id, changed, name, errors, retries, count, kept, about, failure,
     {IS_POSSIBLE_CAUSE} AS possible_cause,
     sender AS "from", start / 1000000 AS at, end - start AS took
 FROM trace"""
+_SELECT_LOGS: Final = f"""
+SELECT data FROM log WHERE id IN (
+    SELECT id FROM log WHERE trace = ?
+    ORDER BY severity >= {ERROR_SEVERITY} DESC, id DESC LIMIT {_MAX_LOGS_PER_TRACE}
+) ORDER BY id"""
 # Failed traces with more spans than the page displays. Traces of more than 50,000 spans are
 # excluded, so that they are only loaded into memory if someone opens them.
 _SELECT_LARGE_TRACES: Final = (
@@ -44,16 +49,21 @@ def load_summaries(
 
 
 def load_trace(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
-    """Return a trace with its spans and log records, or None if it is not stored."""
+    """Return a trace with its spans and log records, or None if it is not stored.
+
+    If there are too many records, `logs` has the errors and the latest others. `log_count` and
+    `last_log_id` cover all of them.
+    """
     trace = _load_displayed_spans(connection, trace_id)
     summaries = load_summaries(connection, "id = ?", trace_id)
     if trace is None or not summaries:
         return None
     for key in ("name", "about", "failure", "possible_cause", "logged"):
         trace[key] = summaries[0][key]
-    rows = connection.execute(
-        "SELECT data FROM log WHERE trace = ? ORDER BY id LIMIT ?", (trace_id, _MAX_LOGS_PER_TRACE)
-    )
+    trace["log_count"], trace["last_log_id"] = connection.execute(
+        "SELECT count(*), coalesce(max(id), 0) FROM log WHERE trace = ?", (trace_id,)
+    ).fetchone()
+    rows = connection.execute(_SELECT_LOGS, (trace_id,))
     # Log records arrive in batches, one logger at a time, so they may be out of order.
     trace["logs"] = sorted((unpack_log(data) for (data,) in rows), key=lambda log: log["at"])
     return trace

@@ -14,6 +14,7 @@ from heliograph.metrics.shared.directory import DirectoryError
 from heliograph.web.history import History
 from heliograph.web.history.deploys import has_exited
 from heliograph.web.history.fingerprints import is_bare_status
+from heliograph.web.history.metric_sampler import MAX_SERIES_PER_WORKER
 from heliograph.web.panels import versioned_file_routes
 from heliograph.web.panels.display_data import failed_code
 from heliograph.web.routes import HEADERS, Response, Route, Routes, WebRequest
@@ -173,6 +174,7 @@ def _build_update(
         "now": result["now"],
         "workers": workers,
         "dropped": sum(worker["dropped"] for worker in workers),
+        "max_series_per_process": None if received else MAX_SERIES_PER_WORKER,
         **diagnostics,
     }
     return {

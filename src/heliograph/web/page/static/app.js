@@ -2,15 +2,16 @@
 // Entry point of the live page: wires up the panels and polls the service for updates.
 
 import { at, say } from "./dom.js";
-import { clock, plural } from "./format.js";
+import { minuteTime, plural } from "./format.js";
 import { Instance } from "./instance.js";
-import { goTo, showPage } from "./pages.js";
+import { followHash, goTo, showPage } from "./pages.js";
 import { poll } from "./poll.js";
+import { linkedTraceId } from "./sharing.js";
 import { Store } from "./store.js";
 import { tracesPanel } from "./traces.js";
 
 showPage();
-addEventListener("hashchange", showPage);
+addEventListener("hashchange", followHash);
 
 const store = new Store();
 const instance = new Instance();
@@ -42,12 +43,17 @@ const catalog = {
     catalogBrowser.open(name, type);
   },
 };
+// The trace that the search has selected.
+let bestMatchId = null;
 search = searchPanel(ask, (hadTraces) => {
+  const best = search.results?.traces[0];
+  if (search.results && !best) traces.deselect();
   // Further pages of results must not undo what the user has selected in the meantime.
-  if (search.results && !hadTraces && location.hash !== "#events") {
+  const maySelect = !hadTraces || (bestMatchId !== null && linkedTraceId() === bestMatchId);
+  if (search.results && maySelect && location.hash !== "#events") {
     goTo("#requests");
-    const [first] = search.results.traces;
-    if (first !== undefined) traces.select(first.id);
+    bestMatchId = best?.id ?? null;
+    if (best) traces.select(best.id);
   }
   showPage();
   traces.draw(true);
@@ -74,7 +80,7 @@ const scheduleRedraw = createRedrawScheduler(store, [
   { panel: routes, topics: ["overview"], interval: 1000 },
   { panel: traces, topics: ["trace", "failed", "log"], interval: 1000 },
   { panel: events, topics: ["log"], interval: 500 },
-  { panel: metricsPanel(store, { catalog, load: loadMetric }), topics: ["series"], interval: 1000 },
+  { panel: metricsPanel(store, { catalog, load: loadMetric }), topics: ["series", "head"], interval: 1000 },
 ]);
 
 function loadMetric(name) {
@@ -95,15 +101,16 @@ function searchLogs(text) {
 }
 
 function drawHead() {
-  const { host, workers, oldest, dropped, trouble, missing_packages: missing } = store.one("head");
+  const { host, workers, oldest, dropped, trouble, observed, missing_packages: missing } = store.one("head");
   const alive = workers.filter((worker) => !worker.ended);
   const silent = alive.filter((worker) => worker.silent);
   // A worker is only known after its first span or log event, so the list may be empty even though one has responded.
   // The count includes any process that records data, such as a server's master that has preloaded the application.
   const parts = alive.length ? [plural(alive.length - silent.length, "process", "processes")] : [];
+  if (alive.length && observed === "received") parts[0] += " seen recently"; // senders don't report their exit
   if (host) parts.push(`host ${host}`);
   if (silent.length) parts.push(`unresponsive: ${silent.map((worker) => worker.name).join(", ")}`);
-  if (oldest !== null) parts.push(`since ${clock(oldest).slice(0, 8)}`);
+  if (oldest !== null) parts.push(`since ${minuteTime(oldest)}`);
   // Workers that can't write to the database can't update their drop counts either.
   if (!trouble) parts.push(dropped ? `${dropped} dropped` : "nothing dropped");
   say(at("recording-status"), parts.join(" · "));
@@ -136,7 +143,7 @@ function showConnectionState({ state, error }) {
   const reason = error ? rejectionReason(error) : null;
   lostAt = state === "lost" ? (lostAt ?? Date.now()) : null;
   if (lostAt !== null && store.one("overview")) overview.draw();
-  say(at("stream"), lostAt === null ? state : `${reason ?? "no response"} since ${clock(lostAt).slice(0, 5)}, retrying`);
+  say(at("stream"), lostAt === null ? state : `${reason ?? "no response"} since ${minuteTime(lostAt)}, retrying`);
   at("stream").className = `stream ${state}`;
   document.body.className = state;
   at("recording-status").hidden = state === "lost"; // the worker list and drop counts are stale

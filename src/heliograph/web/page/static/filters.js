@@ -30,7 +30,7 @@ export function filtersPanel(ask, onChange) {
   });
 
   const selects = new ElementCache((name) => {
-    const select = h("select", { onchange: () => choose(name, select.value) });
+    const select = h("select", { title: "The numbers count all stored traces, including older failures", onchange: () => choose(name, select.value) });
     return h("label", {}, `${name} `, select);
   });
 

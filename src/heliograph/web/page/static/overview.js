@@ -3,7 +3,7 @@
 // and route statistics.
 
 import { arrange, at, h, prose, routeName, s, say, walkable } from "./dom.js";
-import { clock, describeFailure, duration, number, plural, withoutModule } from "./format.js";
+import { clock, describeFailure, duration, minuteTime, number, plural, withoutModule } from "./format.js";
 import { throttle } from "./poll.js";
 
 const MS_PER_MINUTE = 60_000;
@@ -130,7 +130,7 @@ function drawChecklist(spanSource, hasData) {
 }
 
 /** Returns the headline, such as "4 of 30 requests failed". */
-function summarizeRequests(minutes, groups) {
+function summarizeRequests(minutes, groups, hasTraces) {
   let requestCount = 0;
   let failureCount = 0;
   for (const [, requests, failures] of minutes) {
@@ -142,12 +142,21 @@ function summarizeRequests(minutes, groups) {
   const hasErrors = failureCount > 0 || groups.some((group) => group.failed || group.handled);
   if (hasErrors) return `${number(failureCount)} of ${total} failed`;
   if (requestCount > 0) return `No failures in ${total}`;
+  if (hasTraces) return "No recent requests";
   return isFiltered() ? "No requests match these filters" : "Waiting for a request";
+}
+
+/** Describes what the overview's numbers cover. */
+function describeCoverage({ counted_since: countedSince, grouped_limit: groupedLimit }) {
+  const period = countedSince ? `requests counted since ${minuteTime(countedSince)}` : "recorded in the last hour";
+  return groupedLimit ? `${period}; the latest ${groupedLimit} are grouped` : period;
 }
 
 /** Describes what happened to a group of failed or slow requests. */
 function describeGroup(group) {
-  const error = describeFailure(withoutModule(group.failure), group.possible_cause);
+  // The note follows the exception's class, so that it isn't cut off with a long message.
+  const note = group.messages > 1 ? ` (latest of ${group.messages} messages)` : "";
+  const error = describeFailure(withoutModule(group.failure).replace(/(?=: )|$/, note), group.possible_cause);
   if (group.failed) return h("b", {}, error || "failed");
   if (group.logged) return `logged ${error}`;
   if (group.handled) return `succeeded despite ${error || "an error"}`;
@@ -156,11 +165,13 @@ function describeGroup(group) {
 
 /** Describes where a group occurred: its routes and, for an error, its line of code. */
 function describeGroupOrigin(group) {
-  let routes = "outside a request";
-  if (group.name) {
-    routes = group.name;
-    if (group.routes > 1) routes += ` and ${plural(group.routes - 1, "more route")}`;
-  }
+  const origins = [];
+  const otherRoutes = group.name ? group.routes - 1 : group.routes;
+  if (group.name) origins.push(group.name);
+  else if (group.trace) origins.push("in a trace that isn't stored");
+  if (group.untraced) origins.push("outside a request");
+  if (otherRoutes > 0) origins.push(plural(otherRoutes, group.name ? "more route" : "route"));
+  const routes = origins.join(" and ");
   const isError = group.failed || group.handled;
   return isError && group.place ? `${group.place} · ${routes}` : routes;
 }
@@ -170,7 +181,7 @@ function renderGroupRow(group) {
   const latestTime = clock(group.at).slice(0, "hh:mm:ss".length);
   return h(
     "button",
-    { type: "button", value: group.trace, "data-exception": exceptionType },
+    { type: "button", value: group.name && group.trace, "data-exception": exceptionType },
     h("span", { class: "count" }, `${number(group.count)}×`),
     h("span", { class: "what" }, describeGroup(group)),
     h("span", { class: "at" }, latestTime),
@@ -192,30 +203,38 @@ export function overviewPanel(store, { showTrace, searchLogs, isStale, hasOtherI
     else searchLogs(`exception.type=${exception}`);
   });
 
+  /** Returns whether any trace is listed, which may be older than the overview's hour. */
+  function hasTraces() {
+    return store.of("trace").size + store.of("failed").size > 0;
+  }
+
   function headline(minutes, groups) {
     if (isStale()) return "Current status unknown";
-    const summary = summarizeRequests(minutes, groups);
+    const summary = summarizeRequests(minutes, groups, hasTraces());
     return hasOtherInstances() ? `${summary} on this instance` : summary;
   }
 
   function emptyListMessage(minutes) {
     if (isStale()) return "The page isn't receiving updates.";
-    return minutes.length > 0 ? "No failed or slow requests." : "Nothing has been recorded yet.";
+    return minutes.length > 0 ? "No failed or slow requests." : "No requests in the last hour.";
   }
 
   function draw() {
-    const { minutes, troubles: groups } = store.one("overview");
+    const overview = store.one("overview");
+    const { minutes, troubles: groups, omitted_groups: omittedGroups } = overview;
     const { now, observed: spanSource } = store.one("head");
 
-    drawChecklist(spanSource, minutes.length > 0 || groups.length > 0);
+    drawChecklist(spanSource, minutes.length > 0 || groups.length > 0 || hasTraces());
     say(at("overview-title"), headline(minutes, groups));
+    say(at("overview-period"), isStale() ? `the hour until ${minuteTime(now)}` : describeCoverage(overview));
     at("minutes").replaceChildren(
       renderChart(minutes, now),
-      h("p", {}, "an hour ago"),
-      h("p", {}, "now"),
+      h("p", {}, isStale() ? minuteTime(now - CHART_MINUTES * MS_PER_MINUTE) : "an hour ago"),
+      h("p", {}, isStale() ? minuteTime(now) : "now"),
     );
-    if (groups.length > 0) renderRows(groups.map(renderGroupRow));
-    else renderRows([h("p", { class: "empty" }, emptyListMessage(minutes))]);
+    const rows = groups.map(renderGroupRow);
+    if (omittedGroups) rows.push(h("p", { class: "empty" }, `${plural(omittedGroups, "more group")} not shown`));
+    renderRows(rows.length > 0 ? rows : [h("p", { class: "empty" }, emptyListMessage(minutes))]);
   }
 
   return { draw };
@@ -274,8 +293,7 @@ function renderChangeRow(change) {
 function describePeriodStart(comparison) {
   if (comparison.at === null) return "yesterday at this time";
   const event = comparison.version ? `${comparison.version} was deployed` : "the restart";
-  const time = clock(comparison.at).slice(0, "hh:mm".length);
-  return `${event} at ${time}`;
+  return `${event} at ${minuteTime(comparison.at)}`;
 }
 
 /** Returns the heading and the rows for the changes of one service. */
@@ -286,7 +304,8 @@ function renderComparison(comparison, showsServiceName) {
   const rows = [h("h3", {}, `${since} ${describePeriodStart(comparison)}`, filterNote)];
 
   const hasRegressions = comparison.changes.some((change) => change.kind !== "gone");
-  if (!hasRegressions) rows.push(h("p", { class: "quiet" }, "No new failures or slower routes."));
+  const allClear = "No new failures, and no slower routes among those with enough requests to compare.";
+  if (!hasRegressions) rows.push(h("p", { class: "quiet" }, allClear));
   rows.push(...comparison.changes.map(renderChangeRow));
   return rows;
 }

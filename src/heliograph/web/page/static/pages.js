@@ -22,6 +22,12 @@ export function showPage() {
   for (const link of document.querySelectorAll("nav a")) link.ariaCurrent = link.hash === `#${page}` ? "page" : null;
 }
 
+/** Follows a change of the URL's fragment. A login link reloads the page, because the session may have ended. */
+export function followHash() {
+  if (location.hash.startsWith("#token=")) location.reload();
+  else showPage();
+}
+
 /** Navigates to a view and adds a history entry, so that the Back button works. */
 export function goTo(hash) {
   if (document.querySelector("nav [aria-current]").hash !== hash) history.pushState(null, "", hash);

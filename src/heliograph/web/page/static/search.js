@@ -45,7 +45,8 @@ export function searchPanel(ask, onChange) {
         cursor = page.rest;
         const more = cursor === null ? "found" : traces.size + logs.size < MAX_RESULTS ? "so far" : "and more; refine the search";
         const status = `${plural(traces.size, "trace")}, ${plural(logs.size, "log event")} ${more}`;
-        show({ traces: [...traces.values()], logs: [...logs].reverse() }, status, hadTraces);
+        const bestFirst = [...traces.values()].sort((a, b) => b.exact - a.exact || b.at - a.at);
+        show({ traces: bestFirst, logs: [...logs].reverse() }, status, hadTraces);
       } while (cursor !== null && traces.size + logs.size < MAX_RESULTS);
     } catch (error) {
       if (activeSearch === controller) show(null, `The search failed: ${error.message}`);

@@ -3,9 +3,7 @@
 
 import { attributeTable, STACK } from "./attributes.js";
 import { arrange, at, h, isInteracting, ElementCache, say, walkable } from "./dom.js";
-import { clock, plain, plural, severity, short } from "./format.js";
-
-const MAX_ROWS = 200;
+import { clock, datePrefix, listTime, plain, plural, severity, short } from "./format.js";
 
 /** Returns whether a row's text contains every search term, and none of the terms prefixed with "-". */
 function matches(text, searchTerms) {
@@ -24,13 +22,19 @@ function rowAttributes({ attributes }) {
     .sort((a, b) => isException(b) - isException(a));
 }
 
+/** Returns the text that the panel's filter searches: the name, the message and the row's attributes. */
+function filterText(log) {
+  const attributes = rowAttributes(log).map(([field, value]) => `${field}=${plain(value)}`);
+  return [log.name, plain(log.body ?? ""), ...attributes].join("\n").toLowerCase();
+}
+
 function logDetails(log, catalog, showTrace) {
   return h(
     "div",
     { class: "about" },
     log.body === null ? null : h("p", {}, plain(log.body)),
     attributeTable(log.attributes),
-    h("p", { class: "quiet" }, `from ${log.from}`, log.trace ? `, in trace ${log.trace}` : ""),
+    h("p", { class: "quiet" }, `${datePrefix(log.at)}${clock(log.at)}, from ${log.from}`, log.trace ? `, in trace ${log.trace}` : ""),
     log.trace ? h("button", { type: "button", onclick: () => showTrace(log.trace) }, "Show trace") : null,
     catalog.has(log.name) ? h("button", { type: "button", onclick: () => catalog.open(log.name, "event") }, "Show in catalog") : null,
   );
@@ -56,7 +60,7 @@ export function eventsPanel(store, { catalog, showTrace, searchResults }) {
       h(
         "summary",
         {},
-        h("span", { class: "at" }, clock(log.at)),
+        h("span", { class: "at" }, listTime(log.at)),
         h("span", { class: "severity" }, level),
         h("span", { class: "who" }, short(log.from)),
         h("span", { class: "what" }, log.name || plain(log.body)),
@@ -77,17 +81,15 @@ export function eventsPanel(store, { catalog, showTrace, searchResults }) {
     const minLevel = Number(minSeverity.value);
     // Processes send their events in batches, so they arrive out of order.
     const logs = [...(searchResults() ?? store.of("log"))].reverse().sort(([, a], [, b]) => b.at - a.at);
-    const matching = logs.filter(([, log]) => log.severity >= minLevel && matches((log.name || plain(log.body)).toLowerCase(), searchTerms));
+    const matching = logs.filter(([, log]) => log.severity >= minLevel && matches(filterText(log), searchTerms));
     const isPaused = !force && isInteracting(list) && list.children.length > 0;
     if (!isPaused) {
       // The server reuses the keys of expired events, so the time is part of a row's identity.
-      arrange(list, matching.slice(0, MAX_ROWS).map(([key, log]) => rows.get(`${databaseId} ${key} ${log.at}`, log)));
+      arrange(list, matching.map(([key, log]) => rows.get(`${databaseId} ${key} ${log.at} ${datePrefix(log.at)}`, log)));
       rows.sweep();
     }
-    say(
-      at("events-status"),
-      `${matching.length} of the latest ${plural(logs.length, "event")}${isPaused ? ", paused" : ""}`,
-    );
+    const total = searchResults() ? `${plural(logs.length, "event")} found` : `the latest ${plural(logs.length, "event")}`;
+    say(at("events-status"), `${matching.length} of ${total}${isPaused ? ", paused" : ""}`);
   }
 
   minSeverity.addEventListener("change", () => draw(true));

@@ -52,6 +52,23 @@ export function clock(milliseconds) {
   return `${zeroPad(time.getHours())}:${zeroPad(time.getMinutes())}:${zeroPad(time.getSeconds())}.${zeroPad(time.getMilliseconds(), 3)}`;
 }
 
+/** Returns the date to put before a time of day, such as "Jan 7 ", or an empty string for today. */
+export function datePrefix(milliseconds) {
+  const time = new Date(milliseconds);
+  if (time.toDateString() === new Date().toDateString()) return "";
+  return `${time.toLocaleDateString("en", { month: "short", day: "numeric" })} `;
+}
+
+/** Formats a timestamp to the minute, with its date unless that is today. */
+export function minuteTime(milliseconds) {
+  return datePrefix(milliseconds) + clock(milliseconds).slice(0, "hh:mm".length);
+}
+
+/** Formats a timestamp for a list's column, in which another day's date takes the space of the seconds. */
+export function listTime(milliseconds) {
+  return datePrefix(milliseconds) ? minuteTime(milliseconds) : clock(milliseconds);
+}
+
 /** Formats an attribute value: strings as they are, anything else as JSON. */
 export function plain(value) {
   return typeof value === "string" ? value : JSON.stringify(value);

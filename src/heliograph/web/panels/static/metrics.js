@@ -6,6 +6,32 @@ import { measured, plain, plural, short } from "./format.js";
 import { Spark } from "./spark.js";
 
 const MAX_SERIES = 60;
+const OUTDATED_NOTE = " (no longer reported)";
+
+/** Returns whether the process that reported a series has stopped. A series may name it by its PID alone. */
+function hasStopped(series, workers) {
+  const reporters = workers.filter(({ name }) => name === series.from || name.endsWith(`:${series.from}`));
+  return reporters.length > 0 && reporters.every((worker) => worker.ended);
+}
+
+/** Returns whether a series is the last reading of a stopped process. Unlike a count, that is no longer true. */
+function isOutdated(series, workers) {
+  return "value" in series && series.kind !== "counter" && hasStopped(series, workers);
+}
+
+/** Returns whether a limit has been reached, so that series may be missing. */
+function isTruncated(store) {
+  const allSeries = [...store.of("series").values()];
+  const limit = store.one("head")?.max_series_per_process ?? Infinity;
+  const byProcess = Map.groupBy(allSeries, (series) => series.from);
+  return allSeries.length >= store.capacities.series || byProcess.values().some((series) => series.length >= limit);
+}
+
+/** Returns the text that the panel's filter searches, with attributes as they are displayed. */
+function filterText(key, series) {
+  const attributes = Object.entries(series.attributes).map(([name, value]) => `${name}=${plain(value)}`);
+  return [key, ...attributes].join(" ").toLowerCase();
+}
 
 function formatLatest(series) {
   if ("value" in series) return measured(series.value, series.unit);
@@ -49,8 +75,8 @@ class Series {
   }
 
   /** `mixed` is true if several libraries use the metric's name. */
-  draw(series, mixed) {
-    say(this.value, formatLatest(series));
+  draw(series, mixed, workers) {
+    say(this.value, formatLatest(series) + (isOutdated(series, workers) ? OUTDATED_NOTE : ""));
     say(this.scope, mixed ? `of ${series.scope}` : "");
     this.spark.draw(series.history);
   }
@@ -68,6 +94,7 @@ class Metric {
     this.link = h("button", { type: "button", onclick: () => catalog.open(name, "metric") }, "Show in catalog");
     this.cache = new ElementCache((key, data) => new Series(key, data));
     this.series = [];
+    this.workers = [];
     this.element = h(
       "details",
       { class: "metric" },
@@ -91,9 +118,12 @@ class Metric {
     this.element.addEventListener("toggle", () => this.drawSeriesIfOpen());
   }
 
-  draw(series) {
+  draw(series, workers) {
     this.series = series;
-    say(this.value, summarize(series.map(([, data]) => data)));
+    this.workers = workers;
+    const allSeries = series.map(([, data]) => data);
+    const current = allSeries.filter((data) => !isOutdated(data, workers));
+    say(this.value, current.length ? summarize(current) : summarize(allSeries) + OUTDATED_NOTE);
     say(this.count, series.length === 1 ? "" : `${series.length} series`);
     this.drawSeriesIfOpen();
   }
@@ -110,7 +140,7 @@ class Metric {
       this.body,
       this.series.slice(0, MAX_SERIES).map(([key, data]) => {
         const row = this.cache.get(key, data);
-        row.draw(withHistory.get(key) ?? { ...data, history: [] }, mixed);
+        row.draw(withHistory.get(key) ?? { ...data, history: [] }, mixed, this.workers);
         return row.element;
       }),
     );
@@ -130,7 +160,7 @@ export function metricsPanel(store, { catalog, load }) {
     const query = name.value.trim().toLowerCase();
     const byName = new Map();
     for (const [key, series] of store.of("series")) {
-      if (query && !key.toLowerCase().includes(query)) continue;
+      if (query && !filterText(key, series).includes(query)) continue;
       if (!byName.has(series.name)) byName.set(series.name, []);
       byName.get(series.name).push([key, series]);
     }
@@ -140,12 +170,14 @@ export function metricsPanel(store, { catalog, load }) {
       names.map((metricName) => {
         const series = byName.get(metricName).sort(([a], [b]) => (a < b ? -1 : 1));
         const metric = cache.get(metricName, series[0][1]);
-        metric.draw(series);
+        metric.draw(series, store.one("head").workers);
         return metric.element;
       }),
     );
     cache.sweep();
-    say(at("metrics-status"), `${plural(names.length, "metric")}, ${store.of("series").size} series`);
+    const seriesCount = [...byName.values()].flat().length;
+    const warning = isTruncated(store) ? "; series limit reached, totals may be too low" : "";
+    say(at("metrics-status"), `${plural(names.length, "metric")}, ${seriesCount} series${warning}`);
   }
 
   name.addEventListener("input", draw);

@@ -17,7 +17,9 @@ export async function ask(name, signal = undefined) {
   const timeout = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
   const url = new URL(address(name));
   for (const [key, value] of new URLSearchParams(location.search)) url.searchParams.append(key, value);
-  const response = await fetch(url, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout });
+  const response = await fetch(url, { signal: signal ? AbortSignal.any([signal, timeout]) : timeout }).catch((cause) => {
+    throw new Error("The server isn't responding.", { cause });
+  });
   if (response.ok) return response.json();
   const message = (await response.text()).trim().slice(0, 400) || `the service responded with status ${response.status}`;
   throw Object.assign(new Error(message), { status: response.status });

@@ -11,7 +11,7 @@ const LOCAL_HOST = /^(localhost|127\.[\d.]+|\[::1\])$/;
 
 /** Returns the trace ID in the page's URL, or null. */
 export function linkedTraceId() {
-  return location.hash.startsWith(TRACE_PREFIX) ? new URLSearchParams(location.hash.slice(1)).get("trace") : null;
+  return location.hash.startsWith(TRACE_PREFIX) ? new URLSearchParams(location.hash.slice(1)).get("trace").toLowerCase() : null;
 }
 
 /** Puts a trace ID in the page's URL. */
@@ -88,6 +88,8 @@ function traceLines(trace, groups) {
     }
   }
   if (omittedSpans > 0) lines.push(`${plural(omittedSpans, "more span")} omitted`);
+  const omittedLogs = trace.log_count - trace.logs.length;
+  if (omittedLogs > 0) lines.push(`${plural(omittedLogs, "earlier log event")} omitted`);
   const otherLogs = trace.logs.filter((log) => !detailedSpans.has(log.span));
   return [...lines, ...otherLogs.flatMap((log) => logLines(log, seenStacks))];
 }
@@ -108,7 +110,7 @@ export function toMarkdown(trace, groups, pageUrl) {
 
 function linkCopiedMessage() {
   if (LOCAL_HOST.test(location.hostname)) return "Only this machine can open the link. Copy as text works everywhere.";
-  return "Link copied. It works for an hour, and for a day if the request failed or was slow.";
+  return "Link copied. It works for up to an hour after the request, or a day if that failed or was slow.";
 }
 
 /** Renders the copy buttons. `groups` holds the trace's rows, with runs of similar spans grouped. */

@@ -2,16 +2,19 @@
 // The traces panel: a filterable list of traces, next to the waterfall of the selected one.
 
 import { arrange, at, h, isInteracting, ElementCache, routeName, say, walkable } from "./dom.js";
-import { clock, duration, plural, withoutModule } from "./format.js";
+import { duration, listTime, plural, withoutModule } from "./format.js";
 import { linkedTraceId, putTraceInUrl } from "./sharing.js";
 import { failureText, renderWaterfall, traceChips } from "./waterfall.js";
+
+// A shorter prefix of a trace ID would match other words by chance.
+const MIN_ID_PREFIX_LENGTH = 8;
 
 function listEntry(trace, onclick) {
   const failure = failureText(trace, withoutModule);
   return h(
     "button",
     { type: "button", "data-id": trace.id, onclick },
-    h("span", { class: "at" }, clock(trace.at)),
+    h("span", { class: "at" }, listTime(trace.at)),
     routeName(trace.name),
     h("span", { class: "chips" }, traceChips(trace)),
     h("span", { class: "took" }, duration(trace.took)),
@@ -36,7 +39,7 @@ export function tracesPanel(store, { load, searchResults }) {
   const textFilter = at("trace-name");
   const entries = new ElementCache((_, trace) => listEntry(trace, () => selectAndLink(trace.id)));
   let selectedId = null;
-  // The ID, span count and log count of the trace that the waterfall is showing or loading, and whether loading failed.
+  // The ID, span count and last log event of the trace that the waterfall is showing or loading, and whether loading failed.
   let displayed = null;
   let databaseId = "";
   let listedTraces = [];
@@ -51,14 +54,15 @@ export function tracesPanel(store, { load, searchResults }) {
     selectedId = id;
     markSelectedEntry();
     const spanCount = findSummary(id)?.count ?? 0;
-    const logCount = [...store.of("log").values()].filter((log) => log.trace === id).length;
-    if (displayed?.id === id && displayed.spanCount >= spanCount && displayed.logCount >= logCount) return;
-    const request = { id, spanCount: spanCount || Infinity, logCount, hasFailed: false };
+    const logIds = [...store.of("log")].filter(([, log]) => log.trace === id).map(([key]) => Number(key));
+    const lastLogId = Math.max(0, ...logIds);
+    if (displayed?.id === id && displayed.spanCount >= spanCount && displayed.lastLogId >= lastLogId) return;
+    const request = { id, spanCount: spanCount || Infinity, lastLogId, hasFailed: false };
     displayed = request;
     try {
       const trace = await load(id);
       request.spanCount = Math.max(spanCount, trace.count);
-      request.logCount = Math.max(logCount, trace.logs.length);
+      request.lastLogId = Math.max(lastLogId, trace.last_log_id);
       if (displayed === request) waterfall.replaceChildren(...renderWaterfall(trace, showOccurrence));
     } catch (error) {
       request.spanCount = 0; // retry on the next redraw if the trace is in the list
@@ -71,6 +75,13 @@ export function tracesPanel(store, { load, searchResults }) {
     putTraceInUrl(id);
     if (displayed?.hasFailed) displayed = null; // a redraw doesn't retry an unlisted trace, but a click does
     return select(id);
+  }
+
+  function deselect() {
+    selectedId = null;
+    displayed = null;
+    if (linkedTraceId() !== null) history.replaceState(null, "", "#requests");
+    waterfall.replaceChildren(h("p", { class: "empty" }, "No trace is selected."));
   }
 
   /** Shows another occurrence of a failure. The focus stays on the same button, or moves to the other if it is disabled. */
@@ -100,7 +111,7 @@ export function tracesPanel(store, { load, searchResults }) {
     if (kindFilter.value === "retries" && !trace.retries) return false;
     const text = [trace.from, trace.about, trace.failure, trace.logged, trace.fields, trace.name].join("\n").toLowerCase();
     const words = textFilter.value.toLowerCase().split(/\s+/);
-    return words.every((word) => text.includes(word));
+    return words.every((word) => text.includes(word) || (word.length >= MIN_ID_PREFIX_LENGTH && trace.id.startsWith(word)));
   }
 
   /** Resets the selection, because the first data has arrived or the service has started a new database. */
@@ -120,16 +131,17 @@ export function tracesPanel(store, { load, searchResults }) {
   function draw(force = false) {
     const isNewDatabase = databaseId !== store.run;
     if (isNewDatabase) switchDatabase();
-    const unsorted = searchResults() ?? new Map([...store.of("trace"), ...store.of("failed")]).values();
-    const traces = [...unsorted].sort((a, b) => b.at - a.at);
+    const recent = new Map([...store.of("trace"), ...store.of("failed")]);
+    const traces = searchResults() ?? [...recent.values()].sort((a, b) => b.at - a.at);
     const matching = traces.filter(matchesFilters);
     if (force || isNewDatabase || !isInteracting(list) || !listedTraces.length) {
       listedTraces = matching;
-      arrange(list, matching.map((trace) => entries.get(`${trace.id} ${trace.count} ${failureText(trace)}`, trace)));
+      arrange(list, matching.map((trace) => entries.get(`${trace.id} ${trace.count} ${listTime(trace.at)} ${failureText(trace)}`, trace)));
       entries.sweep();
     }
     const isPaused = matching.length > 0 && matching[0].id !== listedTraces[0].id;
-    say(at("traces-status"), `${matching.length} of ${plural(traces.length, "trace")}${isPaused ? ", paused" : ""}`);
+    const total = searchResults() ? `${plural(traces.length, "trace")} found` : plural(traces.length, "recent trace");
+    say(at("traces-status"), `${matching.length} of ${total}${isPaused ? ", paused" : ""}`);
     const id = selectedId ?? initialTrace(traces)?.id;
     if (id !== undefined) select(id);
   }
@@ -141,5 +153,5 @@ export function tracesPanel(store, { load, searchResults }) {
   addEventListener("hashchange", selectLinked);
   walkable(list, "button");
   walkable(waterfall, "summary");
-  return { draw, select: selectAndLink, selectLinked };
+  return { draw, select: selectAndLink, deselect, selectLinked };
 }

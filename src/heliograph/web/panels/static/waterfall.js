@@ -3,7 +3,7 @@
 
 import { attributeTable, failedCode } from "./attributes.js";
 import { h } from "./dom.js";
-import { clock, describeFailure, duration, number, plain, plural, severity } from "./format.js";
+import { clock, datePrefix, describeFailure, duration, minuteTime, number, plain, plural, severity } from "./format.js";
 import { sharing } from "./sharing.js";
 import { depthFirstRows, failedSpansAndAncestors, groupSimilarRows, MIN_COLLAPSED_RUN } from "./span_rows.js";
 
@@ -189,8 +189,7 @@ function querySummary({ count, took, identical, label }) {
 
 /** Renders an attribute value that is typical of the requests with this failure. */
 function commonValue({ name, value, failed, all_failed: allFailed, others, all_others: allOthers }) {
-  const successful = others ? `${others} of ${allOthers}` : "none";
-  const counts = `${failed} of ${allFailed} such failures, ${successful} of the successful requests`;
+  const counts = `${failed} of ${allFailed} such failures, ${others || "none"} of ${allOthers} successful requests (the route's latest)`;
   return h("p", {}, h("b", {}, `${name} = ${plain(value)}`), `: ${counts}`);
 }
 
@@ -198,20 +197,20 @@ function commonValue({ name, value, failed, all_failed: allFailed, others, all_o
 function occurrenceLinks(occurrences, showOccurrence) {
   const button = (label, id) =>
     h("button", { type: "button", name: label, disabled: id === null, onclick: () => showOccurrence(id, label) }, label);
-  const day = new Date(occurrences.since).toDateString() === new Date().toDateString() ? "" : "yesterday, ";
-  const text = `occurrence ${occurrences.number} of ${occurrences.count} since ${day}${clock(occurrences.since).slice(0, 5)}`;
+  const text = `occurrence ${occurrences.number} of ${occurrences.count} since ${minuteTime(occurrences.since)}`;
   const buttons = [button("Older", occurrences.older), button("Newer", occurrences.newer)];
   return h("p", { class: "links" }, buttons, h("span", { class: "quiet" }, text));
 }
 
 function traceHeader(trace, groups, showOccurrence) {
   const failure = failureText(trace);
+  const startedAt = datePrefix(trace.at) + clock(trace.at);
   return h(
     "div",
     { class: "whole" },
     h("h3", {}, trace.name),
     traceChips(trace),
-    h("p", { class: "quiet" }, `${plural(trace.count, "span")}, ${duration(trace.took)}, from ${trace.from}, ${clock(trace.at)}`),
+    h("p", { class: "quiet" }, `${plural(trace.count, "span")}, ${duration(trace.took)}, from ${trace.from}, ${startedAt}`),
     h("code", {}, trace.id),
     trace.about ? h("p", {}, trace.about) : null,
     failure ? h("p", { class: "message" }, failure) : null,
@@ -228,11 +227,13 @@ export function renderWaterfall(trace, showOccurrence) {
   const logsBySpan = Map.groupBy(trace.logs, (log) => log.span);
   const groups = groupSimilarRows(depthFirstRows(trace.spans), logsBySpan);
   const omittedSpans = trace.count - groups.reduce((sum, group) => sum + group.count, 0);
+  const omittedLogs = trace.log_count - trace.logs.length;
   return [
     traceHeader(trace, groups, showOccurrence),
     trace.code?.length ? failedCode(trace.code) : null,
+    omittedLogs > 0 ? h("p", { class: "quiet omission" }, `${plural(number(omittedLogs), "earlier log event")} not shown`) : null,
     timeAxis(traceDuration),
     h("div", { class: "spans" }, renderLines(listLines(trace, groups, logsBySpan, traceDuration))),
-    omittedSpans > 0 ? h("p", { class: "quiet" }, `${number(omittedSpans)} more spans are not shown`) : null,
+    omittedSpans > 0 ? h("p", { class: "quiet omission" }, `${number(omittedSpans)} more spans are not shown`) : null,
   ].filter((element) => element !== null);
 }
