@@ -184,7 +184,7 @@ def write_heartbeats(history: History) -> None:
 def build_service_routes(history: History, catalogs: Any, **_options: Any) -> Any:
     """Return the routes of a service's page, which names its host, unlike that of `collect`."""
     with mock.patch("socket.gethostname", return_value="web-1"):
-        return page_routes(history, catalogs)
+        return page_routes(history, catalogs, observed=lambda: "libraries")
 
 
 def main(directory: Path) -> None:
