@@ -13,8 +13,11 @@ from heliograph.modboss.faults import exception_reply
 
 LINK_ERRORS = [
     cls
-    for cls in vars(faults).values()
-    if isinstance(cls, type) and issubclass(cls, LinkError) and cls is not LinkError
+    for name, cls in vars(faults).items()
+    if name in faults.__all__
+    and isinstance(cls, type)
+    and issubclass(cls, LinkError)
+    and cls is not LinkError
 ]
 ERRORS: list[DeviceError] = [
     *(exception_reply(code, "reading") for code in (1, 2, 3, 4, 5, 6, 7, 8, 10, 11, 99)),

@@ -32,6 +32,23 @@ KEYS: Final = {
 EXCEPTIONS: Final = {"NotAValueError": "CodecInputError", "OtherValueError": "WriteMismatchError"}
 """Modbus exceptions that a catalog's `expected` can still name."""
 
+EXCEPTION_MODULES: Final = {
+    "heliograph._argument_checks": "heliograph.errors",
+    "heliograph.apps.collect.intake": "heliograph.apps.collect.errors",
+    "heliograph.apps.collect.decoding": "heliograph.apps.collect.errors",
+    "heliograph.beam.values": "heliograph.beam.errors",
+    "heliograph.metrics.definitions": "heliograph.metrics.errors",
+    "heliograph.metrics.shared.directory": "heliograph.metrics.errors",
+    "heliograph.modboss.codecs.codec_lookup": "heliograph.modboss.errors",
+    "heliograph.modboss.engine.verification": "heliograph.modboss.errors",
+    "heliograph.modboss.sunspec.model_chain": "heliograph.modboss.errors",
+    "heliograph.modboss.links.demotion": "heliograph.modboss.faults",
+    "heliograph.modboss.links.exchange": "heliograph.modboss.faults",
+    "heliograph.otel.settings.variable_parsing": "heliograph.otel.errors",
+    "heliograph.partisan.wire.authentication": "heliograph.partisan.errors",
+}
+"""The modules by which a catalog's `expected` can still name exceptions, and their successors."""
+
 VARIABLES: Final = {
     "HELIOGRAPH_EVERYTHING": "HELIOGRAPH_AUTO_INSTRUMENT",
     "HELIOGRAPH_KEEP": "HELIOGRAPH_DISK_BUFFER",

@@ -22,6 +22,7 @@ with Extra("beam", "heliograph.beam"):
     from heliograph.beam.errors import (
         BeamError,
         CookieError,
+        NodeError,
         ObservedError,
         ObserveError,
         RefusedError,
@@ -30,7 +31,6 @@ with Extra("beam", "heliograph.beam"):
     )
     from heliograph.beam.export_progress import Progress
     from heliograph.beam.node import Node, Observation, SeenEvent
-    from heliograph.beam.values import NodeError
 
 __all__ = [
     "BeamError",

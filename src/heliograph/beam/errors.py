@@ -18,6 +18,7 @@ from __future__ import annotations
 __all__ = [
     "BeamError",
     "CookieError",
+    "NodeError",
     "ObserveError",
     "ObservedError",
     "RefusedError",
@@ -64,3 +65,7 @@ class ObserveError(BeamError, RuntimeError):
 
 class ObservedError(ObserveError):
     """This exporter is a standby, and another exporter is already observing the node."""
+
+
+class NodeError(Exception):
+    """Base class for a node's exceptions. Each subclass is named after the original exception."""

@@ -18,8 +18,9 @@ from typing import Any, Final, NamedTuple
 
 from heliograph import Telemetry
 from heliograph._core.spans import SPAN_CONTEXT
+from heliograph.beam.errors import NodeError
 from heliograph.beam.event_plan import HEADERS, Field, Plan, Route
-from heliograph.beam.values import NodeError, unknown_exception
+from heliograph.beam.values import unknown_exception
 from heliograph.erlang import Atom, Term, decode
 from heliograph.erlang.errors import DecodeError
 

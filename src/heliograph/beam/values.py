@@ -20,6 +20,7 @@ from traceback import FrameSummary, StackSummary
 from typing import Any, Final, TypeAlias
 
 from heliograph import Error, Ok
+from heliograph.beam.errors import NodeError
 from heliograph.erlang import Atom, Export, Fun, Reference, Term, decode
 from heliograph.erlang.text import format_term
 
@@ -27,7 +28,6 @@ __all__ = [
     "ABSENT",
     "NOTHING",
     "Convert",
-    "NodeError",
     "converter",
     "matching_terms",
     "nanoseconds",
@@ -48,10 +48,6 @@ _MAX_EXCEPTION_CLASSES: Final = 256
 _MAX_FORMATTED_CHARS: Final = 2048
 _MAX_STRING_BYTES: Final = 2048
 """The length to which the tap truncates a binary."""
-
-
-class NodeError(Exception):
-    """Base class for a node's exceptions. Each subclass is named after the original exception."""
 
 
 _classes: dict[str, type[NodeError]] = {}

@@ -9,9 +9,6 @@ A catalog is a YAML file. Once loaded, it can select events by glob pattern:
 
 from __future__ import annotations
 
-from importlib import import_module
-from typing import TYPE_CHECKING
-
 from heliograph._util.files.problems import FileProblem, Where
 from heliograph.catalog.catalog import Catalog
 from heliograph.catalog.errors import (
@@ -40,10 +37,10 @@ from heliograph.catalog.model import (
     Use,
 )
 
-if TYPE_CHECKING:
-    from heliograph.catalog.handlers_file import Attachment, attach_from_config
-    from heliograph.catalog.loading.grammar import format_reference
-    from heliograph.catalog.loading.loader import load_document, load_text
+# Importing the file parsers would slow down startup.
+lazy from heliograph.catalog.handlers_file import Attachment, attach_from_config
+lazy from heliograph.catalog.loading.grammar import format_reference
+lazy from heliograph.catalog.loading.loader import load_document, load_text
 
 __all__ = [
     "Alert",
@@ -76,24 +73,3 @@ __all__ = [
     "load_document",
     "load_text",
 ]
-
-_LAZY_IMPORTS = {
-    "Attachment": "handlers_file",
-    "attach_from_config": "handlers_file",
-    "format_reference": "loading.grammar",
-    "json_schema": "loading.grammar",
-    "load_document": "loading.loader",
-    "load_text": "loading.loader",
-}
-"""Lazily imported names and their modules. Importing the file parsers would slow down startup."""
-
-
-def __getattr__(name: str) -> object:
-    if name in _LAZY_IMPORTS:
-        found = globals()[name] = getattr(import_module(f"{__name__}.{_LAZY_IMPORTS[name]}"), name)
-        return found
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-
-
-def __dir__() -> list[str]:
-    return sorted({*globals(), *__all__})

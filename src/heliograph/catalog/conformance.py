@@ -40,7 +40,7 @@ _GOLDEN_RATIO: Final = (1 + 5**0.5) / 2
 
 _Check: TypeAlias = "Callable[[Any], str]"
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("heliograph.catalog.conformance")
 
 
 # --- types ---

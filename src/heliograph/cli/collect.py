@@ -270,7 +270,7 @@ def _parse_address(ctx: click.Context, option: str, text: str, port: int) -> Add
 
 
 def _enqueuer(batches: BatchQueue, max_size: int = _MAX_QUEUED_BATCHES) -> Callable[[Batch], None]:
-    from heliograph.apps.collect.intake import BusyError
+    from heliograph.apps.collect.errors import BusyError
 
     def put(batch: Batch) -> None:
         if batches.qsize() >= max_size:
@@ -455,7 +455,7 @@ def _live_page(
         return
     from heliograph.apps.collect.receiver import Address
     from heliograph.apps.page import ReceivedPage
-    from heliograph.metrics.shared.directory import DirectoryError
+    from heliograph.metrics.errors import DirectoryError
     from heliograph.web.panels.application_packages import register_command
 
     register_command(command)

@@ -23,7 +23,8 @@ from __future__ import annotations
 
 from heliograph.catalog.metric_defaults import DEFAULT_BUCKETS
 from heliograph.metrics.aggregate import Aggregate
-from heliograph.metrics.definitions import Condition, Definition, DefinitionError, Scope, Tag
+from heliograph.metrics.definitions import Condition, Definition, Scope, Tag
+from heliograph.metrics.errors import DefinitionError
 from heliograph.metrics.from_catalog import from_catalog
 from heliograph.metrics.kinds import (
     counter,

@@ -184,3 +184,11 @@ class StateError(RemoteError, ValueError):
 
     def __reduce__(self) -> tuple[type[StateError], tuple[str, object]]:
         return type(self), (self.reason, self.term)
+
+
+class AuthenticationError(RemoteError, ConnectionError):
+    """A peer failed to authenticate. The message never contains a key or a proof."""
+
+
+class WrongNodeError(AuthenticationError):
+    """The challenge came from a node with another name than the one that was dialed."""

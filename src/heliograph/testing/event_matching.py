@@ -12,7 +12,6 @@ from typing import Any, Final, Protocol
 
 from heliograph._argument_checks import (
     SPAN_STAGES,
-    EventNameError,
     NameOrHandle,
     check_name,
     is_handle,
@@ -20,6 +19,7 @@ from heliograph._argument_checks import (
     resolve_events,
 )
 from heliograph._core.spans import SPAN_CONTEXT
+from heliograph.errors import EventNameError
 from heliograph.stream import Snapshot, printable_values
 
 # About one screen. Values are truncated too, so that a large one doesn't bury the others.

@@ -11,7 +11,7 @@ from typing import NoReturn
 
 import pytest
 
-from heliograph.metrics.shared.directory import DirectoryError
+from heliograph.metrics.errors import DirectoryError
 from heliograph.metrics.shared.slot_files import Slot
 from heliograph.metrics.shared.workers import Workers
 from tests.metrics.support import ORDER_COUNTER, FakeWorker

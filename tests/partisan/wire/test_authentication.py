@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import pytest
 
+from heliograph.partisan.errors import AuthenticationError
 from heliograph.partisan.wire.authentication import (
     REJECTED,
     AcceptorExchange,
-    AuthenticationError,
     DialerExchange,
     Keyring,
     challenger_name,

@@ -16,8 +16,8 @@ from __future__ import annotations
 from heliograph._util.import_errors import Extra
 
 with Extra("otel", "heliograph.apps.collect"):
-    from heliograph.apps.collect.decoding import MalformedError, decode
-    from heliograph.apps.collect.intake import BusyError
+    from heliograph.apps.collect.decoding import decode
+    from heliograph.apps.collect.errors import BusyError, MalformedError
     from heliograph.apps.collect.model import (
         Batch,
         ExponentialPoint,

@@ -12,8 +12,9 @@ from typing import Final
 import grpc
 
 from heliograph._util.hosts import format_address
-from heliograph.apps.collect.decoding import MalformedError, success_response_body
-from heliograph.apps.collect.intake import BusyError, Intake
+from heliograph.apps.collect.decoding import success_response_body
+from heliograph.apps.collect.errors import BusyError, MalformedError
+from heliograph.apps.collect.intake import Intake
 from heliograph.apps.collect.model import Signal
 
 _PACKAGE: Final = "opentelemetry.proto.collector"

@@ -23,8 +23,9 @@ from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # it h
 from heliograph._util.hosts import format_address, is_loopback, reachable
 from heliograph.apps.asgi_server import HttpServer, Receive, Scope, Send, in_thread, respond
 from heliograph.apps.collect.bodies import BodyError, TruncatedBodyError, decompress_body, read_body
-from heliograph.apps.collect.decoding import Encoding, MalformedError, success_response_body
-from heliograph.apps.collect.intake import BusyError, Intake
+from heliograph.apps.collect.decoding import Encoding, success_response_body
+from heliograph.apps.collect.errors import BusyError, MalformedError
+from heliograph.apps.collect.intake import Intake
 from heliograph.apps.collect.model import Signal
 
 _PREFLIGHT_MAX_AGE_S: Final = "600"

@@ -27,10 +27,10 @@ from heliograph.partisan import DecodeError, StateError, Tls
 from heliograph.partisan.addresses import resolve
 from heliograph.partisan.cluster_secret import load_keyring
 from heliograph.partisan.discovery.discoverer import query_node_name
+from heliograph.partisan.errors import AuthenticationError
 from heliograph.partisan.transport.statefile import StateFile
 from heliograph.partisan.transport.tls import inspect_certificate
 from heliograph.partisan.wire import ListenAddr
-from heliograph.partisan.wire.authentication import AuthenticationError
 
 if TYPE_CHECKING:
     from heliograph.apps.doctor.running_gateway import GatewayStatus

@@ -3,19 +3,12 @@
 
 from __future__ import annotations
 
-import keyword
 import os
-import re
-from collections.abc import Container
 from pathlib import Path
 from string import Template
 from typing import Final
 
-from heliograph._util.lazy_patterns import lazy_pattern
-from heliograph.catalog import semconv
-from heliograph.catalog.find import installed
-
-_NAME: Final = lazy_pattern(r"[a-z][a-z0-9]*(?:_[a-z0-9]+)*")
+from heliograph.catalog.new.naming import validate_name
 
 _TEMPLATE: Final = Template("""\
 # The $name catalog: its events, their fields, and the metrics derived from them.
@@ -143,34 +136,3 @@ def write_new(name: str, text: str, directory: str | os.PathLike[str] = ".") -> 
         msg = f"{path} already exists; remove it, or choose another name or directory"
         raise FileExistsError(msg) from error
     return path
-
-
-def validate_name(name: str, used_names: Container[str] | None = None) -> None:
-    """Raise `ValueError` if `name` can't be used for a new catalog.
-
-    `used_names` holds the names of the installed catalogs. If it is None they are looked up, which
-    takes about 40 ms.
-    """
-    if not _NAME.fullmatch(name):
-        fixed = re.sub(r"[^a-z0-9]+", "_", name.lower()).strip("_").lstrip("0123456789_")
-        fix = f"; try {fixed!r}" if fixed else ""
-        msg = (
-            f"invalid catalog name {name!r}: expected lowercase letters, digits and single "
-            f"underscores, starting with a letter{fix}"
-        )
-        raise ValueError(msg)
-    if keyword.iskeyword(name):
-        msg = f"invalid catalog name {name!r}: it is a Python keyword; try 'my_{name}'"
-        raise ValueError(msg)
-    if name in semconv.load().namespaces:
-        msg = (
-            f"invalid catalog name {name!r}: OpenTelemetry's semantic conventions reserve "
-            f"{name}.*; try 'my_{name}'"
-        )
-        raise ValueError(msg)
-    if name in (installed() if used_names is None else used_names):
-        msg = (
-            f"invalid catalog name {name!r}: a catalog with that name is already installed; "
-            f"try 'my_{name}'"
-        )
-        raise ValueError(msg)

@@ -10,6 +10,7 @@ fixes: a negative `signed_int` is encoded as two's complement, and `unsigned_int
 """
 
 from heliograph.modboss.codecs.base import Codec, RegisterCodec
-from heliograph.modboss.codecs.codec_lookup import CodecOptionError, UnknownCodecError, array, codec
+from heliograph.modboss.codecs.codec_lookup import array, codec
+from heliograph.modboss.errors import CodecOptionError, UnknownCodecError
 
 __all__ = ["Codec", "CodecOptionError", "RegisterCodec", "UnknownCodecError", "array", "codec"]

@@ -3,8 +3,6 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 from heliograph.modboss.profiles.lookup import (
     Profile,
     format_reference,
@@ -13,15 +11,15 @@ from heliograph.modboss.profiles.lookup import (
     profiles,
 )
 
-if TYPE_CHECKING:
-    from heliograph.modboss.profiles.identification import (
-        UNITS,
-        Candidate,
-        Identification,
-        find_devices,
-        identify,
-        implausible,
-    )
+# Looking up a profile doesn't need the Modbus client.
+lazy from heliograph.modboss.profiles.identification import (
+    UNITS,
+    Candidate,
+    Identification,
+    find_devices,
+    identify,
+    implausible,
+)
 
 __all__ = [
     "UNITS",
@@ -36,16 +34,3 @@ __all__ = [
     "profile",
     "profiles",
 ]
-
-
-def __getattr__(name: str) -> object:
-    # Import lazily, so that looking up a profile doesn't load the Modbus client.
-    if name == "format_reference":
-        from heliograph.modboss.profiles.lookup import format_reference
-
-        return format_reference
-    if name in __all__:
-        from heliograph.modboss.profiles import identification as identifying
-
-        return getattr(identifying, name)
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")

@@ -16,16 +16,10 @@ from heliograph._util.files.problems import did_you_mean
 from heliograph.modboss.codecs.arrays import Array
 from heliograph.modboss.codecs.base import Codec
 from heliograph.modboss.codecs.bits import Part, Raw
-from heliograph.modboss.codecs.codec_lookup import (
-    CODEC_OPTIONS,
-    CodecOptionError,
-    Resolved,
-    is_builtin,
-    resolve,
-)
+from heliograph.modboss.codecs.codec_lookup import CODEC_OPTIONS, Resolved, is_builtin, resolve
 from heliograph.modboss.codecs.enums_and_flags import Choice, NamedFlags
 from heliograph.modboss.codecs.numbers import Bcd, Number, SignedInt, UnsignedInt
-from heliograph.modboss.errors import Fault, listed, shown
+from heliograph.modboss.errors import CodecOptionError, Fault, listed, shown
 from heliograph.modboss.object_types import (
     BITS,
     MAX_ADDRESS,

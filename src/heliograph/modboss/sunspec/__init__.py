@@ -20,7 +20,8 @@ after it. These deviations from the specification are tolerated:
 - If a value exists in both an integer and a float model, its standard name uses the populated one.
 """
 
-from heliograph.modboss.sunspec.model_chain import NotSunSpecError, find_unit
+from heliograph.modboss.errors import NotSunSpecError
+from heliograph.modboss.sunspec.model_chain import find_unit
 from heliograph.modboss.sunspec.sunspec_device import AsyncSunSpecDevice, SunSpecDevice
 from heliograph.modboss.sunspec.sunspec_schema import SunSpec
 

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
-from heliograph.modboss.errors import DeviceError, ModbossError
+from heliograph.modboss.errors import DeviceError, ModbossError, NotSunSpecError
 from heliograph.modboss.faults import (
     CorruptReplyError,
     DeviceBusyError,
@@ -43,10 +43,6 @@ _STARTUP_VALUE: Final = 0x8000
 """The value that some devices return for every register for a few seconds after startup."""
 _MAX_MODELS: Final = 256
 """Maximum number of models to discover. Large inverters have about 30."""
-
-
-class NotSunSpecError(DeviceError):
-    """The device responds but has no SunSpec marker."""
 
 
 class ModelInstance(NamedTuple):

@@ -12,18 +12,13 @@ from heliograph.modboss.errors import (
     DecodeError,
     DeviceError,
     ModbossError,
+    NotSunSpecError,
     unknown_names,
 )
 from heliograph.modboss.schemas.device_values import Reading
 from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter, Levels
 from heliograph.modboss.schemas.schema import Schema
-from heliograph.modboss.sunspec.model_chain import (
-    Chain,
-    NotSunSpecError,
-    is_refusal,
-    is_register_specific,
-    walk,
-)
+from heliograph.modboss.sunspec.model_chain import Chain, is_refusal, is_register_specific, walk
 from heliograph.modboss.sunspec.register_layout import MAX_REQUEST_REGISTERS, Layout, Window
 from heliograph.modboss.sunspec.sunspec_schema import SunSpec
 

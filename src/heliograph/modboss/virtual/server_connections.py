@@ -48,7 +48,7 @@ from heliograph.modboss.virtual.injected_faults import (
 from heliograph.modboss.virtual.request_log import FUNCTIONS
 from heliograph.modboss.virtual.virtual_device import VirtualDevice
 
-_log = logging.getLogger(__name__)
+_log = logging.getLogger("heliograph.modboss.virtual.server_connections")
 
 # Clients have few requests in flight per connection. Any excess is dropped, as on a serial line.
 _MAX_QUEUED_REQUESTS: Final = 64

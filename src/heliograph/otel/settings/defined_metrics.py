@@ -13,8 +13,8 @@ from heliograph._util.files.problems import shorten
 from heliograph.catalog.exported import OtelInstrument
 from heliograph.metrics.aggregate import instrument_of
 from heliograph.metrics.definitions import Definition
+from heliograph.otel.errors import ConfigurationError, Fault
 from heliograph.otel.process.bridge_registry import running_bridges
-from heliograph.otel.settings.variable_parsing import ConfigurationError, Fault
 
 _log: Final = logging.getLogger("heliograph.otel")
 

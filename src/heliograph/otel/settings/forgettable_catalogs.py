@@ -17,7 +17,7 @@ from heliograph.catalog.find import OWN, installed
 from heliograph.catalog.model import Document
 from heliograph.catalog.project_settings import ProjectError, read_project
 from heliograph.catalog.registry import CATALOGS_ENV_VAR, listed_in_environment
-from heliograph.otel.settings.variable_parsing import ConfigurationError, Fault
+from heliograph.otel.errors import ConfigurationError, Fault
 
 
 def reject_forgettable_catalogs(documents: Sequence[Document]) -> None:

@@ -18,6 +18,7 @@ from heliograph.catalog import Catalog
 from heliograph.catalog.errors import CatalogError
 from heliograph.catalog.exported import otel_instrument
 from heliograph.catalog.find import discover_catalogs
+from heliograph.otel.errors import ConfigurationError, Fault
 from heliograph.otel.process import hooks
 from heliograph.otel.process.bridge_registry import registry
 from heliograph.otel.settings.catalogs import select_catalogs
@@ -42,13 +43,7 @@ from heliograph.otel.settings.repeated_setup import (
     identify_pipeline_setup,
     identify_provider_setup,
 )
-from heliograph.otel.settings.variable_parsing import (
-    PROVIDER_KINDS,
-    ConfigurationError,
-    Environment,
-    Fault,
-    global_provider,
-)
+from heliograph.otel.settings.variable_parsing import PROVIDER_KINDS, Environment, global_provider
 
 
 class PipelineSetup(NamedTuple):

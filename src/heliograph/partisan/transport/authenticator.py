@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from heliograph.partisan.errors import AuthenticationError
 from heliograph.partisan.transport.dial_failures import Stage
 from heliograph.partisan.transport.framing import build_frame
 from heliograph.partisan.transport.node_setup import Setup
@@ -24,7 +25,6 @@ from heliograph.partisan.wire.authentication import (
     MAX_FRAME_BYTES,
     REJECTED,
     AcceptorExchange,
-    AuthenticationError,
     DialerExchange,
 )
 

@@ -9,7 +9,7 @@ from typing import Final
 
 import anyio
 
-from heliograph.partisan.errors import DecodeError
+from heliograph.partisan.errors import AuthenticationError, DecodeError, WrongNodeError
 from heliograph.partisan.local.event_reporter import EventReporter
 from heliograph.partisan.protocol import effects, inputs
 from heliograph.partisan.protocol.base_core import BaseCore
@@ -25,11 +25,7 @@ from heliograph.partisan.transport.peer_admission import AdmissionControl
 from heliograph.partisan.transport.routes import Routes
 from heliograph.partisan.transport.scheduler import Scheduler
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.authentication import (
-    MAGIC,
-    AuthenticationError,
-    WrongNodeError,
-)
+from heliograph.partisan.wire.authentication import MAGIC
 from heliograph.partisan.wire.messages import Hello, Message
 
 PEER_CLOSE_TIMEOUT_S: Final = 1.0

@@ -26,7 +26,7 @@ import secrets
 from collections.abc import Iterable
 from typing import Final, NamedTuple
 
-from heliograph.partisan.errors import RemoteError
+from heliograph.partisan.errors import AuthenticationError, WrongNodeError
 
 MAGIC: Final = b"PAUTH1"
 MAX_FRAME_BYTES: Final = 4_096
@@ -55,14 +55,6 @@ _UNSUPPORTED_BINDING: Final = (
     "the proofs don't match, and it allows TLS 1.3, whose channel binding Python doesn't support;"
     " limit that node to TLS 1.2"
 )
-
-
-class AuthenticationError(RemoteError, ConnectionError):
-    """A peer failed to authenticate. The message never contains a key or a proof."""
-
-
-class WrongNodeError(AuthenticationError):
-    """The challenge came from a node with another name than the one that was dialed."""
 
 
 class Keyring:

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from heliograph.catalog.redaction import Secrets
-from heliograph.metrics.shared.directory import DirectoryError
+from heliograph.metrics.errors import DirectoryError
 from heliograph.web.history.batches import Batch, EncodedBatch, Series
 from heliograph.web.history.common_values import in_common
 from heliograph.web.history.database import connected, recover, write_transaction

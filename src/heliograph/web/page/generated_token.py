@@ -20,7 +20,8 @@ from pathlib import Path
 from typing import Final
 
 from heliograph._util.files.reading_and_writing import read_bytes
-from heliograph.metrics.shared.directory import DirectoryError, check_directory
+from heliograph.metrics.errors import DirectoryError
+from heliograph.metrics.shared.directory import check_directory
 from heliograph.web.page.settings import ensure_directory, short_hash, user_directory, user_id
 
 _TOKEN_BYTES: Final = 24

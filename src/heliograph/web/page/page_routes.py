@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Final
 
-from heliograph.metrics.shared.directory import DirectoryError
+from heliograph.metrics.errors import DirectoryError
 from heliograph.web.history import History
 from heliograph.web.history.deploys import has_exited
 from heliograph.web.history.fingerprints import is_bare_status

@@ -14,7 +14,7 @@ from math import inf
 from typing import Any, Final
 
 from heliograph.metrics import Aggregate, Definition, MetricPoints
-from heliograph.metrics.definitions import DefinitionError
+from heliograph.metrics.errors import DefinitionError
 from heliograph.metrics.points import HistogramPoint, NumberPoint
 from heliograph.otel.auto_instrumentation.prometheus.collectors import collectors, report
 from heliograph.otel.auto_instrumentation.prometheus.families import definition_of
