@@ -99,7 +99,7 @@ generated-check: $(DEV) ## validate the catalogs and check that their outputs ar
 
 # Each platform has a separate cache; otherwise, each run would invalidate the previous one's.
 mypy_for = $(BIN)/mypy --platform $(1) --cache-dir .mypy_cache/$(1) --no-warn-unreachable
-POSIX_ONLY := heliograph/(apps/gateway|apps/doctor/export_checks|metrics/shared|store)
+POSIX_ONLY := heliograph/(apps/gateway|apps/doctor/_export_checks|metrics/_shared|store)
 
 # Pyright uses the first Python on PATH. The variable stops it from checking for updates.
 types-all: $(DEV) ## run mypy for macOS and Windows, and check the public types with pyright

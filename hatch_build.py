@@ -24,6 +24,6 @@ class CheckedCatalogs(BuildHookInterface[Any]):
             )
         sys.path.insert(0, str(Path(self.root, "src")))
         from heliograph.catalog import load_document
-        from heliograph.catalog.document_cache import write_cache
+        from heliograph.catalog._document_cache import write_cache
 
         write_cache(Path(self.root, "catalogs"), load_document)

@@ -21,13 +21,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from heliograph.otel.delivery.export_queues import Queue
-from heliograph.otel.settings.queueing import Queueing
-from heliograph.web.history import History, Worker
-from heliograph.web.history.recorder import Recorder
-from heliograph.web.page.page_routes import page_routes
-from heliograph.web.panels import display_data as shapes
-from heliograph.web.routes import Response, WebRequest
+from heliograph.otel._delivery.export_queues import Queue
+from heliograph.otel._settings.queueing import Queueing
+from heliograph.web._history import History, Worker
+from heliograph.web._history.recorder import Recorder
+from heliograph.web._page.page_routes import page_routes
+from heliograph.web._panels import display_data as shapes
+from heliograph.web._routes import Response, WebRequest
 
 TRACES = int(sys.argv[1]) if len(sys.argv) > 1 else 36_000
 SPANS_PER_TRACE = 10

@@ -12,10 +12,10 @@ import sys
 from pathlib import Path
 
 from heliograph import catalog
+from heliograph._tools.generators import markdown, vmui
 from heliograph.apps import gateway
 from heliograph.catalog import load_document
-from heliograph.catalog.document_cache import write_cache
-from heliograph.catalog.outputs import markdown, vmui
+from heliograph.catalog._document_cache import write_cache
 from heliograph.modboss import profiles
 
 

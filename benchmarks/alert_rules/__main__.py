@@ -22,7 +22,7 @@ import yaml
 from benchmarks.alert_rules.fleet import CATALOGS, write_fleet
 from benchmarks.harness import conditions
 from heliograph import catalog
-from heliograph.catalog.outputs import alerts
+from heliograph._tools.generators import alerts
 from tests.support.http_client import http_get
 from tests.support.metric_stores import STORES, MetricStore, run_store
 

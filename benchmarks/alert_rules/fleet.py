@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from heliograph import catalog
-from heliograph.catalog.exported import otel_instrument
-from heliograph.catalog.outputs import prometheus
-from heliograph.catalog.outputs.silence import UPTIME
+from heliograph._tools.generators import prometheus
+from heliograph._tools.generators.silence import UPTIME
+from heliograph.catalog._mapping.exported import otel_instrument
 from tests.support.metric_stores import MetricStore
 
 CATALOGS = ("heliograph", "modboss", "partisan", "gateway")

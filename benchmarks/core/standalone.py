@@ -22,8 +22,8 @@ from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING
 
 from benchmarks.harness import Row, compared
+from heliograph._tools.generators import standalone
 from heliograph.catalog import load_text
-from heliograph.catalog.outputs import standalone
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -356,8 +356,8 @@ async def failing_spans() -> None:
 
 def import_metrics_module() -> dict[str, Any]:
     """Return the names in the typed module of `METRICS_CATALOG`."""
+    from heliograph._tools.generators import python
     from heliograph.catalog import load_text
-    from heliograph.catalog.outputs import python
 
     module: dict[str, Any] = {}
     exec(python.render(load_text(METRICS_CATALOG)), module)
@@ -424,8 +424,8 @@ async def web_service() -> None:
     await count("FastAPI request, configure()", request, flush)
 
     from heliograph import web
-    from heliograph.web.history import recorder
-    from heliograph.web.page.live_page import _recorders
+    from heliograph.web._history import recorder
+    from heliograph.web._page.live_page import _recorders
 
     def flush_and_write_history() -> None:
         flush()

@@ -21,8 +21,8 @@ from typing import Any, Self
 
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 
-from heliograph.apps.free_ports import reserve_ports
-from heliograph.store.inspection import requests
+from heliograph.apps._free_ports import reserve_ports
+from heliograph.store._inspection import requests
 
 __all__ = ["COMMAND", "Database", "Reading", "buffered_readings"]
 

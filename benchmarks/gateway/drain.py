@@ -29,7 +29,7 @@ from benchmarks.gateway.database import Database
 from benchmarks.gateway.parts import leave_nothing_behind
 from benchmarks.gateway.rig import Rig
 from heliograph import Telemetry, otel
-from heliograph.apps.gateway import events
+from heliograph.apps.gateway import _events as events
 
 __all__ = ["main"]
 

@@ -19,7 +19,7 @@ import time
 from contextlib import suppress
 
 from heliograph.apps.gateway import Cluster
-from heliograph.apps.gateway.peers import make_node
+from heliograph.apps.gateway._cluster.peers import make_node
 from heliograph.partisan import JoinError, Node, NotConnectedError, UnknownNodeError
 
 INBOX = "soak_messenger"

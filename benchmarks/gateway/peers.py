@@ -38,7 +38,7 @@ from benchmarks.gateway.parts import leave_nothing_behind
 from benchmarks.gateway.watching import processor, sample
 from benchmarks.harness import machine
 from benchmarks.others import Others, percent
-from heliograph.apps.free_ports import reserve_ports
+from heliograph.apps._free_ports import reserve_ports
 
 WARM_UP_S = 10.0
 

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 from benchmarks.gateway.database import Database, buffered_readings
 from benchmarks.gateway.load import MAPPINGS, ROOT, plant
 from benchmarks.gateway.reading_log import read_log
-from heliograph.apps.free_ports import reserve_ports
+from heliograph.apps._free_ports import reserve_ports
 
 if TYPE_CHECKING:
     from benchmarks.gateway.database import Reading

@@ -25,7 +25,7 @@ from time import perf_counter
 
 from benchmarks.harness import machine
 from benchmarks.others import Others, percent
-from heliograph.apps.free_ports import reserve_ports
+from heliograph.apps._free_ports import reserve_ports
 
 DEVICE_LATENCY_S = 0.05
 CLIENT_DELAY_S = 0.2

@@ -35,9 +35,9 @@ from benchmarks.gateway.report import markdown
 from benchmarks.gateway.soak_plant import FAULTS, SCHEMA_FILE, device_names
 from benchmarks.gateway.watching import sample
 from benchmarks.others import Bystander, Others
-from heliograph.apps.free_ports import reserve_ports
+from heliograph.apps._free_ports import reserve_ports
 from heliograph.catalog import load
-from heliograph.catalog.exported import log_events
+from heliograph.catalog._mapping.exported import log_events
 
 __all__ = ["Soak", "main"]
 

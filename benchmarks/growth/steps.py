@@ -17,7 +17,7 @@ from heliograph.catalog import Catalog, load_text
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from heliograph.catalog.model import Document
+    from heliograph.catalog._model import Document
 
 
 def create_document(name: str, size: int) -> Document:

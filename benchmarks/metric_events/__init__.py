@@ -27,8 +27,8 @@ import prometheus_client
 
 from benchmarks.harness import Baseline, Case, Effort, Row, Side, measure
 from heliograph import Span, execute, metrics, otel, web
+from heliograph._tools.generators import python
 from heliograph.catalog import load_text
-from heliograph.catalog.outputs import python
 
 __all__ = ["DISTRIBUTIONS", "TITLE", "rows"]
 

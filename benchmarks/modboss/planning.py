@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Any
 
 from benchmarks.harness import Baseline, Case, Row, measure
 from heliograph.modboss import Schema
-from heliograph.modboss.engine.planner import Planner, ReadPlan
-from heliograph.modboss.object_types import OBJECT_TYPES
+from heliograph.modboss._engine.planner import Planner, ReadPlan
+from heliograph.modboss._object_types import OBJECT_TYPES
 
 if TYPE_CHECKING:
     from benchmarks.harness import Effort

@@ -16,15 +16,15 @@ from opentelemetry import trace
 from benchmarks.harness import Baseline, Case
 from benchmarks.otel.spans import own_queue
 from benchmarks.otel.yardstick import tracer_provider
-from heliograph.catalog.catalog import Catalog
-from heliograph.otel.auto_instrumentation.global_providers import get_global_providers
-from heliograph.otel.auto_instrumentation.providers import (
+from heliograph.catalog._catalog import Catalog
+from heliograph.otel._auto_instrumentation.global_providers import get_global_providers
+from heliograph.otel._auto_instrumentation.providers import (
     LibraryExport,
     LibraryMetrics,
 )
-from heliograph.otel.auto_instrumentation.shared_instruments import flush_nothing
-from heliograph.otel.recording.bound_fields import BoundFields
-from heliograph.otel.settings.configuration import Options, resolve_settings
+from heliograph.otel._auto_instrumentation.shared_instruments import flush_nothing
+from heliograph.otel._recording.bound_fields import BoundFields
+from heliograph.otel._settings.configuration import Options, resolve_settings
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

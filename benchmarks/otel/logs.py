@@ -20,13 +20,13 @@ from benchmarks.otel.spans import own_queue
 from benchmarks.otel.yardstick import logger_provider
 from heliograph import Telemetry
 from heliograph.catalog import load
-from heliograph.otel.logs import LogBridge, OwnLogging
-from heliograph.otel.recording.sdk_names import SeverityNumber
+from heliograph.otel._conversion.logs import LogBridge, OwnLogging
+from heliograph.otel._recording.sdk_names import SeverityNumber
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from heliograph.otel.recording.sdk_names import Logger
+    from heliograph.otel._recording.sdk_names import Logger
 
 __all__ = ["EVENT", "Emitted", "LogByHand", "cases"]
 

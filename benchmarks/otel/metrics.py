@@ -30,7 +30,7 @@ from benchmarks.harness import Baseline, Case
 from heliograph import Ok, Telemetry, metrics
 from heliograph.catalog import load
 from heliograph.metrics import Aggregate, from_catalog
-from heliograph.otel.metrics import MeterBridge, sampled_span
+from heliograph.otel._conversion.metrics import MeterBridge, sampled_span
 
 if TYPE_CHECKING:
     from opentelemetry.metrics import Meter

@@ -23,7 +23,7 @@ from benchmarks.otel.discarding_receiver import discarding_receiver
 from benchmarks.otel.export import FLUSH_TIMEOUT_S, SdkExport
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
-from heliograph.otel.recording.sdk_names import SeverityNumber
+from heliograph.otel._recording.sdk_names import SeverityNumber
 
 __all__ = ["SCENARIOS", "Scenario", "rows", "with_heliograph", "with_sdk"]
 

@@ -24,8 +24,8 @@ from typing import TYPE_CHECKING
 
 from benchmarks.gateway.load import PATIENCE, plant
 from benchmarks.harness import Row
-from heliograph.apps.free_ports import reserve_ports
-from heliograph.web.page.generated_token import load_token
+from heliograph.apps._free_ports import reserve_ports
+from heliograph.web._page.generated_token import load_token
 from tests.apps.demo.browser import Browser, Page
 
 if TYPE_CHECKING:

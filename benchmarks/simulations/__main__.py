@@ -15,9 +15,9 @@ import time
 from pathlib import Path
 
 from benchmarks.simulations.picture import picture
-from heliograph.partisan.simulator.experiments import Result, run
-from heliograph.partisan.simulator.plots import charts
-from heliograph.partisan.simulator.report import document, table
+from heliograph.partisan.simulator._experiments import Result, run
+from heliograph.partisan.simulator._plots import charts
+from heliograph.partisan.simulator._report import document, table
 from heliograph.partisan.simulator.scenario import load
 
 ROOT = Path(__file__).parents[2]

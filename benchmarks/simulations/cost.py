@@ -14,10 +14,10 @@ from itertools import pairwise
 from typing import TYPE_CHECKING, Final
 
 from benchmarks.harness import Row, compared, run
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.plumtree import PlumtreeConfig
-from heliograph.partisan.simulator.scale import Cluster, collector_off
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.hyparview import HyParView
+from heliograph.partisan._protocol.plumtree import PlumtreeConfig
+from heliograph.partisan.simulator._scale import Cluster, collector_off
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

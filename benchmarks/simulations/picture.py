@@ -6,11 +6,11 @@ from __future__ import annotations
 import math
 import random
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-from heliograph.partisan.protocol.plumtree import Plumtree, PlumtreeConfig
-from heliograph.partisan.simulator.scale import Cluster, Node
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.hyparview import HyParView
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan._protocol.plumtree import Plumtree, PlumtreeConfig
+from heliograph.partisan.simulator._scale import Cluster, Node
 from heliograph.partisan.wire import Atom, NodeSpec
 
 __all__ = ["picture"]

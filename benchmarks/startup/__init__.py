@@ -41,9 +41,9 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from benchmarks.harness import Row, compared
 from benchmarks.wheel import built_wheel, install_in_directory, install_in_environment
+from heliograph._tools.generators.python import render
 from heliograph.apps.collect import Receiver
 from heliograph.catalog import load_text
-from heliograph.catalog.outputs.python import render
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence

@@ -27,8 +27,8 @@ from typing import TYPE_CHECKING
 from benchmarks.harness import Baseline, Case, Row, measure, run
 from heliograph import Telemetry, metrics
 from heliograph.metrics import Aggregate
-from heliograph.metrics.prometheus_text import exposition
-from heliograph.metrics.shared.workers import Workers
+from heliograph.metrics._prometheus_text import exposition
+from heliograph.metrics._shared.workers import Workers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -23,10 +23,10 @@ import heliograph
 # fail for an alias inside another type, such as `list[Term]`.
 NAMED_ALIASES = {
     "Handler": "heliograph.typing",
-    "Nanoseconds": "heliograph.partisan.protocol.time_units",
+    "Nanoseconds": "heliograph.partisan._protocol.time_units",
     "ObjectType": "heliograph.modboss",
     "Observer": "heliograph.typing",
-    "Seconds": "heliograph.partisan.limits",
+    "Seconds": "heliograph.partisan._limits",
     "Term": "heliograph.erlang",
 }
 

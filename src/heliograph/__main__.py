@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import sys
 
-from heliograph.cli import main
+from heliograph._cli import main
 
 if __name__ == "__main__":
     sys.exit(main())

@@ -128,7 +128,7 @@ def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str
     elif event == POLLER_FAILURE.name:
         event = snapshot.metadata.get("event_name") or snapshot.metadata.get("name", event)
     if policy.hides_messages(event):
-        from heliograph.plain import pairs  # slow to import
+        from heliograph._plain import pairs  # slow to import
 
         metadata = pairs(metadata, without={"stacktrace"}, messages=False)
     keys = policy.hidden_metadata(snapshot.event) | policy.hidden_measurements(snapshot.event)

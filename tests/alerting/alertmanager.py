@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 import yaml
 
-from heliograph.catalog.units import seconds
+from heliograph.catalog._units import seconds
 from tests.alerting.prometheus import Alert
 from tests.incidents.backends import run_server
 from tests.support.http_client import http_get, http_request

@@ -7,7 +7,7 @@ from collections import defaultdict
 from functools import cache, partial
 
 from heliograph import catalog
-from heliograph.catalog.outputs.dashboard.queries import Queries
+from heliograph._tools.generators.dashboard.queries import Queries
 from tests.alerting.simulation import CATALOGS, END_MINUTE, FAULT_MINUTE
 from tests.support.dashboards import query_table, read_table, tables
 

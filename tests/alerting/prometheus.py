@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 import yaml
 
-from heliograph.catalog.units import seconds
+from heliograph.catalog._units import seconds
 from tests.alerting.simulation import END_MINUTE, SCRAPE_INTERVAL_S
 from tests.support.metric_stores import STALE
 

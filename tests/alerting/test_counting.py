@@ -4,8 +4,8 @@
 import pytest
 import yaml
 
+from heliograph._tools.generators import alerts
 from heliograph.catalog import load_document, load_text
-from heliograph.catalog.outputs import alerts
 from tests.support.metric_stores import STORES, run_store
 from tests.support.processes import EXAMPLES
 

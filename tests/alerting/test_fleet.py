@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from heliograph import catalog
-from heliograph.catalog.outputs import alerts as alert_rules
+from heliograph._tools.generators import alerts as alert_rules
 from tests.alerting.alertmanager import (
     EXAMPLE,
     load_config,

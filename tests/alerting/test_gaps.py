@@ -4,8 +4,8 @@
 import pytest
 import yaml
 
+from heliograph._tools.generators import alerts
 from heliograph.catalog import load_text
-from heliograph.catalog.outputs import alerts
 from tests.support.dashboards import expand_variables, overview_panels, panel_query
 from tests.support.metric_stores import STORES, run_store
 

@@ -5,7 +5,7 @@ import re
 
 import yaml
 
-from heliograph.catalog.outputs.prometheus import SERVICE_LABELS
+from heliograph._tools.generators.prometheus import SERVICE_LABELS
 from tests.support.processes import EXAMPLES
 
 NOTIFICATIONS = EXAMPLES / "observability/notifications"

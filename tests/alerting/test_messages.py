@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
+from heliograph._tools.generators import alerts
+from heliograph._tools.generators.prometheus import selector
 from heliograph.catalog import load_text
-from heliograph.catalog.outputs import alerts
-from heliograph.catalog.outputs.prometheus import selector
 from tests.alerting.alertmanager import (
     load_config,
     post_alerts,

@@ -7,7 +7,7 @@ import socket
 
 import pytest
 
-from heliograph.apps.free_ports import reserve_ports
+from heliograph.apps._free_ports import reserve_ports
 
 
 def test_reserved_port_can_be_bound_repeatedly() -> None:

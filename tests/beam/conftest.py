@@ -8,8 +8,11 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
-from heliograph.beam import cluster_connection, connect, node_metrics, relay
-from heliograph.beam.distribution import distribution_connection
+from heliograph.beam import _cluster_connection as cluster_connection
+from heliograph.beam import _node_metrics as node_metrics
+from heliograph.beam import _relay as relay
+from heliograph.beam import connect
+from heliograph.beam._distribution import distribution_connection
 from tests.beam.erlang_nodes import (
     BEAM_EXAMPLES,
     ERLANG_SOURCES,

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from heliograph.apps.beam import ExportConfig, Exporter, NodeConfig
+from heliograph.apps._beam import ExportConfig, Exporter, NodeConfig
 from tests.beam.erlang_nodes import ErlangNode
 from tests.support.collectors import FakeCollector
 from tests.support.waiting import async_wait_until

@@ -26,8 +26,8 @@ from itertools import cycle
 from pathlib import Path
 
 from heliograph.apps.collect import Address, Batch, Receiver
-from heliograph.beam.node import FLOW_CONTROL_WINDOW
-from heliograph.store.inspection import inspect_buffer
+from heliograph.beam._node import FLOW_CONTROL_WINDOW
+from heliograph.store._inspection import inspect_buffer
 from tests.beam.erlang_nodes import ErlangNode, NodeLauncher, emitter_launcher
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S

@@ -15,11 +15,11 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from heliograph import otel
-from heliograph.beam import catalogs
+from heliograph._tools.checks.lint import lint
+from heliograph.beam import _catalogs as catalogs
 from heliograph.catalog import load
-from heliograph.catalog.checks.lint import lint
+from heliograph.catalog._loading.loader import load_document
 from heliograph.catalog.errors import UnknownCatalogError
-from heliograph.catalog.loading.loader import load_document
 from heliograph.testing import capture
 from tests.beam.erlang_nodes import SHOP_CATALOG
 from tests.beam.recordings import replay

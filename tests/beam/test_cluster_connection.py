@@ -7,7 +7,7 @@ import anyio
 import pytest
 
 from heliograph.beam import ObserveError, RemoteCallError, UnreachableError, through
-from heliograph.beam.tap import compiled_tap
+from heliograph.beam._tap import compiled_tap
 from heliograph.erlang import Atom, Pid, encode
 from heliograph.partisan import Node
 from heliograph.testing import capture

@@ -16,12 +16,12 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from heliograph.apps.beam import DEFAULT, load
-from heliograph.beam.node import FLOW_CONTROL_WINDOW
+from heliograph._cli.root import root
+from heliograph.apps._beam import DEFAULT, load
+from heliograph.beam._node import FLOW_CONTROL_WINDOW
 from heliograph.catalog import ConfigError
 from heliograph.catalog import load as load_catalog
-from heliograph.cli.root import root
-from heliograph.store.inspection import inspect_buffer
+from heliograph.store._inspection import inspect_buffer
 from tests.beam.erlang_nodes import AWAIT_HANDLER_REMOVAL, BEAM_EXAMPLES, COOKIE
 from tests.beam.recordings import replay
 from tests.support.http_client import http_get

@@ -9,8 +9,8 @@ from contextlib import asynccontextmanager
 import pytest
 
 from heliograph import metrics
-from heliograph.apps.beam import ExportConfig, Exporter, NodeConfig
-from heliograph.beam import gauge_poller
+from heliograph.apps._beam import ExportConfig, Exporter, NodeConfig
+from heliograph.beam import _gauge_poller as gauge_poller
 from heliograph.testing import capture
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until

@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from heliograph.apps.beam import DEFAULT, load
-from heliograph.cli.beam.export import export
+from heliograph._cli.beam.export import export
+from heliograph.apps._beam import DEFAULT, load
 from tests.beam.erlang_nodes import AWAIT_HANDLER_REMOVAL, COOKIE, ErlangNode
 from tests.beam.recordings import replay
 from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT

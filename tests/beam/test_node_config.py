@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.apps.beam import NodeConfig
+from heliograph.apps._beam import NodeConfig
 
 
 @pytest.mark.security

@@ -11,7 +11,8 @@ import anyio
 import pytest
 
 from heliograph import Telemetry, metrics
-from heliograph.beam import Progress, node_metrics
+from heliograph.beam import Progress
+from heliograph.beam import _node_metrics as node_metrics
 from heliograph.catalog import load
 from heliograph.testing import capture
 from tests.support.timeouts import WAIT_TIMEOUT_S

@@ -12,14 +12,9 @@ from pathlib import Path
 import anyio
 import pytest
 
-from heliograph.beam import (
-    ObservedError,
-    ObserveError,
-    Progress,
-    UnreachableError,
-    relay,
-)
-from heliograph.beam.distribution import distribution_connection
+from heliograph.beam import ObservedError, ObserveError, Progress, UnreachableError
+from heliograph.beam import _relay as relay
+from heliograph.beam._distribution import distribution_connection
 from heliograph.testing import capture
 from tests.beam.erlang_nodes import AWAIT_HANDLER_REMOVAL, SHOP_CATALOG
 from tests.support.timeouts import WAIT_TIMEOUT_S

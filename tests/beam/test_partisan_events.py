@@ -6,9 +6,9 @@ from __future__ import annotations
 import pytest
 
 from heliograph import Error, metrics
-from heliograph.beam import catalogs
+from heliograph.beam import _catalogs as catalogs
 from heliograph.catalog import PatternError, load
-from heliograph.catalog.exported import otel_instrument
+from heliograph.catalog._mapping.exported import otel_instrument
 from heliograph.testing import capture
 from tests.beam.recordings import replay
 from tests.support.timeouts import WAIT_TIMEOUT_S

@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 
 from heliograph import Telemetry
 from heliograph.beam import BeamError
-from heliograph.beam.distribution.cookies import Cookie
-from heliograph.beam.distribution.distribution_protocol import (
+from heliograph.beam._distribution.cookies import Cookie
+from heliograph.beam._distribution.distribution_protocol import (
     control,
     epmd_request,
     handshake,
@@ -20,8 +20,8 @@ from heliograph.beam.distribution.distribution_protocol import (
     node_port,
     parse,
 )
-from heliograph.beam.event_plan import Plan
-from heliograph.beam.received_events import EventReceiver
+from heliograph.beam._event_plan import Plan
+from heliograph.beam._received_events import EventReceiver
 from heliograph.catalog import load
 from heliograph.erlang import Atom, decode_next, encode
 from heliograph.erlang.errors import DecodeError

@@ -8,9 +8,9 @@ from collections import Counter
 import pytest
 from click.testing import CliRunner
 
-from heliograph.apps.beam import load
-from heliograph.cli.beam.export import export
-from heliograph.cli.exit_codes import ExitCode
+from heliograph._cli.beam.export import export
+from heliograph._cli.exit_codes import ExitCode
+from heliograph.apps._beam import load
 from tests.beam.erlang_nodes import BEAM_EXAMPLES
 from tests.beam.recordings import exporting, replay
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from heliograph.beam import ObserveError, RemoteCallError
-from heliograph.beam.tap import compiled_tap, load_tap
+from heliograph.beam._tap import compiled_tap, load_tap
 from heliograph.erlang import Atom
 from tests.beam.compile_tap import PACKAGE_DIRECTORY, compile_tap
 

@@ -14,7 +14,7 @@ import pytest
 import heliograph
 from heliograph import Error, Ok, Telemetry
 from heliograph.catalog import Catalog, ConformanceError, load, load_text
-from heliograph.catalog.conformance import MAX_ELEMENTS, VIOLATION, Mode
+from heliograph.catalog._conformance import MAX_ELEMENTS, VIOLATION, Mode
 from heliograph.poller import Poller
 
 SHOP = """\

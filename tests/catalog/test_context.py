@@ -5,15 +5,15 @@ from __future__ import annotations
 
 import pytest
 
+from heliograph._tools.checks.diff import diff
+from heliograph._tools.checks.lint import lint
+from heliograph._tools.generators import markdown
 from heliograph.catalog import CatalogError, Document, load_text
-from heliograph.catalog.checks.diff import diff
-from heliograph.catalog.checks.lint import lint
-from heliograph.catalog.exported import (
+from heliograph.catalog._mapping.exported import (
     log_attributes,
     metric_attributes,
     span_attributes,
 )
-from heliograph.catalog.outputs import markdown
 
 SHOP = """\
 catalog: shop

@@ -11,10 +11,10 @@ import pytest
 
 from heliograph import catalog
 from heliograph._core.policy import record
-from heliograph.catalog.document_cache import read_cached, write_cache
-from heliograph.catalog.find import _read_installed_file, builtin_folder
-from heliograph.catalog.loading import loader
-from heliograph.catalog.policy import register
+from heliograph.catalog._document_cache import read_cached, write_cache
+from heliograph.catalog._find import _read_installed_file, builtin_folder
+from heliograph.catalog._loading import loader
+from heliograph.catalog._policy import register
 from tests.support.processes import run_python
 
 NAMES = sorted(path.stem for path in builtin_folder().glob("*.yaml"))
@@ -55,7 +55,7 @@ def test_builtin_catalog_is_read_from_the_cache(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     expected = catalog.load_document(directory / "hw.yaml")
-    monkeypatch.delattr("heliograph.catalog.loading.loader.load_document")
+    monkeypatch.delattr("heliograph.catalog._loading.loader.load_document")
 
     assert _read_installed_file(directory / "hw.yaml", is_built_in=True) == expected
 
@@ -123,8 +123,8 @@ def test_dir_lists_lazy_names_and_unknown_names_raise() -> None:
 
 @pytest.mark.medium
 def test_importing_the_exporter_does_not_import_the_loader():
-    program = "import sys, heliograph.otel.bridge, heliograph.otel.setup; print(*sys.modules)"
+    program = "import sys, heliograph.otel._bridge, heliograph.otel._setup; print(*sys.modules)"
     loaded = run_python("-c", program).split()
 
-    assert "heliograph.otel.module_catalogs" in loaded
-    assert "heliograph.catalog.loading.loader" not in loaded
+    assert "heliograph.otel._catalogs.module_catalogs" in loaded
+    assert "heliograph.catalog._loading.loader" not in loaded

@@ -9,10 +9,10 @@ from contextlib import suppress
 import pytest
 
 from heliograph import Error, Telemetry, otel
+from heliograph._tools.checks.diff import diff
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog.catalog_values import serialize_catalog
-from heliograph.catalog.checks.diff import diff
-from heliograph.catalog.policy import register
+from heliograph.catalog._embedding.catalog_values import serialize_catalog
+from heliograph.catalog._policy import register
 from heliograph.handlers import Console, JsonLines, LogLine
 from heliograph.poller import Poller
 from heliograph.stream import Snapshot

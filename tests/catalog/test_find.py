@@ -13,7 +13,7 @@ import pytest
 
 import heliograph
 from heliograph.catalog import CatalogError, load, load_text
-from heliograph.catalog.find import builtin_folder, installed, load_installed
+from heliograph.catalog._find import builtin_folder, installed, load_installed
 from heliograph.handlers import LogLine
 from tests.support.processes import run_python
 

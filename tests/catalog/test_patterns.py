@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.catalog.patterns import compile_pattern, is_glob, suggest
+from heliograph.catalog._patterns import compile_pattern, is_glob, suggest
 
 
 def matches(pattern: str, name: str) -> bool:

@@ -22,16 +22,16 @@ from opentelemetry.propagate import inject
 
 import heliograph
 from heliograph import metrics, otel
+from heliograph._cli.root import root
 from heliograph._core import declared_catalogs
 from heliograph._core.policy import record
-from heliograph.beam import catalogs as beam_catalogs
+from heliograph._tools.generators import python, standalone
+from heliograph.beam import _catalogs as beam_catalogs
 from heliograph.catalog import Catalog, attach_from_config, load, load_text
-from heliograph.catalog.outputs import python, standalone
-from heliograph.cli.root import root
 from heliograph.handlers import Console, JsonLines, LogLine, add_context
 from heliograph.testing import capture
-from heliograph.testing.plugin import pytest_configure
-from heliograph.web.page.live_page import create_secrets
+from heliograph.testing._plugin import pytest_configure
+from heliograph.web._page.live_page import create_secrets
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting, run_script
 from tests.support.threads import run_concurrently
@@ -646,8 +646,8 @@ def test_invalid_project_settings_withhold_undeclared_values():
 
 @pytest.mark.medium
 def test_missing_parser_withholds_nothing_if_no_catalog_is_listed(monkeypatch, caplog):
-    monkeypatch.setattr("heliograph.catalog.find.read_cached", lambda _: None)
-    monkeypatch.setitem(sys.modules, "heliograph.catalog.loading.loader", None)
+    monkeypatch.setattr("heliograph.catalog._find.read_cached", lambda _: None)
+    monkeypatch.setitem(sys.modules, "heliograph.catalog._loading.loader", None)
     output = io.StringIO()
 
     Console(output)("lobby.entered", {}, {"door": PUBLIC})

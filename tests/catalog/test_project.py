@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from heliograph.catalog import CatalogError
-from heliograph.catalog.find import catalogs, load_all
-from heliograph.catalog.project_settings import shorten
+from heliograph.catalog._discovery.project_settings import shorten
+from heliograph.catalog._find import catalogs, load_all
 
 SHOP = "catalog: shop\nversion: 1.0.0\nbrief: A shop\nevents:\n  shop.sold: {brief: Sold}\n"
 TABLE = '[[tool.heliograph.catalogs]]\ncatalog = "shop.yaml"\n'

@@ -3,7 +3,7 @@
 
 import pytest
 
-from heliograph.catalog.units import suggest_ucum_code
+from heliograph.catalog._units import suggest_ucum_code
 
 CODES = """1 % s ms By KiBy By/s {request} {request}/s 1/min m/s2 kW.h dB Cel kbit/s uS/cm hPa mbar
 m3/h g/m3 (kW.h)/d 10*3/ul [ppm] [in_i] mm[Hg] deg %{rh} m2 mol/l Ohm a {req/s} dB[mW]"""

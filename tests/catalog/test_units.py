@@ -7,7 +7,7 @@ from fractions import Fraction
 
 import pytest
 
-from heliograph.catalog.units import conversion, intended_ucum_code, is_count, same_family
+from heliograph.catalog._units import conversion, intended_ucum_code, is_count, same_family
 
 
 @pytest.mark.parametrize(

@@ -10,8 +10,8 @@ from types import MappingProxyType
 import pytest
 
 from heliograph import Error, Ok
-from heliograph.catalog.conformance import matches_type
-from heliograph.catalog.model import TYPES
+from heliograph.catalog._conformance import matches_type
+from heliograph.catalog._model import TYPES
 
 VALUES = {
     "text": "a",

@@ -18,12 +18,12 @@ from google.protobuf import json_format
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceResponse
 
 from heliograph import Telemetry
-from heliograph.apps import buffer_export
-from heliograph.apps.buffer_export import COLUMNS, rows
-from heliograph.cli import ExitCode
+from heliograph._cli import ExitCode
+from heliograph.apps import _buffer_export as buffer_export
+from heliograph.apps._buffer_export import COLUMNS, rows
 from heliograph.otel import Bridge
 from heliograph.store import DiskBuffer
-from heliograph.store.inspection import inspect_buffer
+from heliograph.store._inspection import inspect_buffer
 from tests.support.cli import RunCli
 from tests.support.collectors import FakeCollector, Rotel
 from tests.support.exporting import configure_app, exporting, unreachable_endpoint
@@ -130,8 +130,8 @@ def test_show_estimates_the_drain_time(
         wait_until(lambda: pending_readings() < before)
 
     # On a busy machine, the exporter may deliver nothing within a fixed interval.
-    monkeypatch.setattr("heliograph.cli.buffer.time", SimpleNamespace(sleep=wait_for_a_delivery))
-    monkeypatch.setattr("heliograph.cli.buffer._SAMPLE_INTERVAL_S", 0.5)
+    monkeypatch.setattr("heliograph._cli.buffer.time", SimpleNamespace(sleep=wait_for_a_delivery))
+    monkeypatch.setattr("heliograph._cli.buffer._SAMPLE_INTERVAL_S", 0.5)
     port = free_port()
     bridge, telemetry = start_exporter(workdir, port, rate=10)
     with bridge:

@@ -20,12 +20,12 @@ from typing import Any
 import grpc
 import pytest
 
+from heliograph._cli import ExitCode
+from heliograph._cli.collect import _enqueuer, _Shutdown
+from heliograph._cli.output import Output
 from heliograph._util.import_errors import install_hint
 from heliograph.apps.collect import BusyError
-from heliograph.apps.collect.model import Batch
-from heliograph.cli import ExitCode
-from heliograph.cli.collect import _enqueuer, _Shutdown
-from heliograph.cli.output import Output
+from heliograph.apps.collect._model import Batch
 from tests.support.cli import RunCli
 from tests.support.http_client import http_get, http_request
 from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, traces_request
@@ -269,7 +269,7 @@ def test_non_loopback_address_prints_a_warning(run_cli: RunCli) -> None:
 def test_missing_grpcio_is_reported_and_disables_grpc(
     run_cli: RunCli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("heliograph.cli.collect.find_spec", lambda name: None)
+    monkeypatch.setattr("heliograph._cli.collect.find_spec", lambda name: None)
 
     result = run_cli("collect", "--http", "127.0.0.1:0", "--duration", "0.01")
 
@@ -292,7 +292,7 @@ def test_missing_extra_is_reported_in_one_line(
     code = f"""
 import sys
 sys.modules[{missing!r}] = None
-from heliograph.cli import main
+from heliograph._cli import main
 sys.exit(main(["collect", "--http", "127.0.0.1:0", "--duration", "0.01", *{options!r}]))
 """
     result = run_process(sys.executable, "-c", code)

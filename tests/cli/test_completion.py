@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.shell_completion import ShellComplete
 
-from heliograph.cli.root import root
+from heliograph._cli.root import root
 from tests.support.cli import RunCli
 from tests.support.processes import run_process
 

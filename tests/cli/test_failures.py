@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from heliograph.cli import ExitCode
+from heliograph._cli import ExitCode
 from tests.support.cli import RunCli
 from tests.support.ports import free_port
 

@@ -13,8 +13,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from heliograph._cli import ExitCode
 from heliograph.apps.gateway import DEFAULT
-from heliograph.cli import ExitCode
 from tests.support.cli import RunCli
 from tests.support.ports import free_port
 from tests.support.processes import run_process
@@ -134,7 +134,7 @@ def test_unanswered_write_by_a_nameless_user_may_have_happened(
     for name in ("LOGNAME", "USER", "LNAME", "USERNAME"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setattr("os.getuid", lambda: 54321)
-    monkeypatch.setattr(import_module("heliograph.cli.gateway"), "_WRITE_TIMEOUT_S", 0.01)
+    monkeypatch.setattr(import_module("heliograph._cli.gateway"), "_WRITE_TIMEOUT_S", 0.01)
     with socket.socket(socket.AF_UNIX) as listener:
         listener.bind("gateway.socket")
         listener.listen()

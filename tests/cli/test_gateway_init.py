@@ -11,12 +11,12 @@ from typing import Literal
 import pytest
 import yaml
 
+from heliograph._cli import ExitCode
 from heliograph.apps.gateway import load
-from heliograph.cli import ExitCode
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import Silence, VirtualDevice, VirtualServer
-from heliograph.modboss.virtual.serial_line import NullModem
+from heliograph.modboss.virtual._serial_line import NullModem
 from tests.support.cli import RunCli
 from tests.support.modbus import serve_on_virtual_time
 from tests.support.sunspec import COMMON_MODEL, model_block, sunspec_device

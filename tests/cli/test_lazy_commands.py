@@ -9,12 +9,12 @@ import click
 import pytest
 from click.testing import CliRunner
 
+from heliograph._cli.lazy_commands import LazyCommand, LazyGroup
+from heliograph._cli.root import RootGroup
 from heliograph._util.files.problems import FileProblem, Where
 from heliograph._util.import_errors import install_hint
+from heliograph.catalog._discovery.project_settings import ProjectError
 from heliograph.catalog.errors import CatalogError
-from heliograph.catalog.project_settings import ProjectError
-from heliograph.cli.lazy_commands import LazyCommand, LazyGroup
-from heliograph.cli.root import RootGroup
 
 MODULE_NAME = "heliograph_tests_of_lazy"
 

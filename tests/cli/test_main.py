@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 import heliograph
+from heliograph._cli import ExitCode, main
 from heliograph._util.import_errors import install_hint
-from heliograph.cli import ExitCode, main
 from tests.support.cli import run_cli_process
 from tests.support.processes import run_process
 
@@ -31,7 +31,7 @@ HEAVY_MODULES = ("rich", "yaml", "asyncio", "tomllib", "heliograph.catalog", "op
 def test_commands_without_catalogs_do_not_import_them(arguments: list[str]) -> None:
     code = f"""
         import sys
-        from heliograph.cli import main
+        from heliograph._cli import main
         main({arguments!r})
         heavy = [name for name in {HEAVY_MODULES!r} if name in sys.modules]
         print("heavy:", heavy, file=sys.stderr)
@@ -46,7 +46,7 @@ def test_commands_without_catalogs_do_not_import_them(arguments: list[str]) -> N
 def test_piped_output_does_not_import_rich() -> None:
     code = """
         import sys
-        from heliograph.cli import main
+        from heliograph._cli import main
         main(["catalog", "list"])
         print("rich" in sys.modules, file=sys.stderr)
     """
@@ -87,7 +87,7 @@ def test_missing_package_names_the_extra_that_provides_it(
     code = f"""
         import sys
         sys.modules[{missing!r}] = None
-        from heliograph.cli import main
+        from heliograph._cli import main
         sys.exit(main({arguments!r}))
     """
 
@@ -100,7 +100,7 @@ def test_missing_package_names_the_extra_that_provides_it(
 
 @pytest.mark.medium
 def test_the_version_needs_no_extra() -> None:
-    code = "import sys; sys.modules['click'] = None; from heliograph.cli import main; "
+    code = "import sys; sys.modules['click'] = None; from heliograph._cli import main; "
 
     result = run_process(sys.executable, "-c", f"{code}sys.exit(main(['--version']))")
 
@@ -112,8 +112,8 @@ def test_the_version_needs_no_extra() -> None:
 def test_missing_internal_module_raises() -> None:
     code = """
         import sys
-        sys.modules["heliograph.cli.lazy_commands"] = None
-        from heliograph.cli import main
+        sys.modules["heliograph._cli.lazy_commands"] = None
+        from heliograph._cli import main
         main([])
     """
 
@@ -150,7 +150,7 @@ def test_broken_pipe_exits_silently_with_0(arguments: list[str]) -> None:
         [
             sys.executable,
             "-c",
-            f"import sys; from heliograph.cli import main; input(); sys.exit(main({arguments!r}))",
+            f"import sys; from heliograph._cli import main; input(); sys.exit(main({arguments!r}))",
         ],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
@@ -192,7 +192,7 @@ def test_interrupt_during_startup_exits_with_130(monkeypatch: pytest.MonkeyPatch
     def interrupted(**_: object) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("heliograph.cli.root.root.main", interrupted)
+    monkeypatch.setattr("heliograph._cli.root.root.main", interrupted)
 
     assert main(["catalog", "list"]) == ExitCode.INTERRUPTED
 

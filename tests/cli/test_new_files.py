@@ -8,7 +8,7 @@ from pathlib import Path
 import click
 from click.testing import CliRunner
 
-from heliograph.cli.new_files import NewFile
+from heliograph._cli.new_files import NewFile
 
 
 @click.command()

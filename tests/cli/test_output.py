@@ -10,8 +10,8 @@ import re
 import pytest
 from rich.text import Text
 
-from heliograph.cli.logs import log_to
-from heliograph.cli.output import Output, plural
+from heliograph._cli.logs import log_to
+from heliograph._cli.output import Output, plural
 
 
 @pytest.mark.parametrize(

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
+from heliograph._cli import ExitCode
 from heliograph.apps.collect import Batch, SpanEvent
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.cli import ExitCode
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
 from heliograph.web import Page
-from heliograph.web.history import History
-from heliograph.web.history.database import FILE_NAME
+from heliograph.web._history import History
+from heliograph.web._history.database import FILE_NAME
 from tests.support import history_samples as samples
 from tests.support.cli import RunCli
 from tests.support.otlp_samples import build_span
@@ -34,7 +34,7 @@ import sys
 from opentelemetry import trace
 
 from heliograph import otel, web
-from heliograph.web.history.recorder import Recorder
+from heliograph.web._history.recorder import Recorder
 
 Recorder.exit_timeout = {WAIT_TIMEOUT_S}  # a busy machine may need more than the default second
 bridge = otel.configure("none", service_name="shop", auto_instrument=True)
@@ -247,7 +247,7 @@ def test_log_records_beyond_the_limit_are_not_loaded(run_cli, workdir, monkeypat
 
 
 def test_timeout_is_not_reported_as_no_matches(run_cli, workdir, monkeypatch):
-    monkeypatch.setattr("heliograph.cli.search._SEARCH_TIMEOUT_S", 0.0)
+    monkeypatch.setattr("heliograph._cli.search._SEARCH_TIMEOUT_S", 0.0)
     History(workdir / FILE_NAME).write([("t", samples.build_span("a"))], [], samples.build_worker())
 
     result = run_cli("search", "--directory", ".")

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.cli import ExitCode
+from heliograph._cli import ExitCode
 from tests.support.cli import RunCli
 
 OPTIONS = [

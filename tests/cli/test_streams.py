@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.cli import ExitCode
+from heliograph._cli import ExitCode
 from tests.support.processes import clean_environment, run_process
 
 
@@ -42,7 +42,7 @@ def test_collect_runs_with_all_streams_closed(tmp_path: Path) -> None:
 def test_main_only_replaces_closed_streams(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    from heliograph.cli import main
+    from heliograph._cli import main
 
     before = sys.stdout
     monkeypatch.setattr(sys, "stdin", None)

@@ -15,7 +15,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from heliograph.cli import ExitCode
+from heliograph._cli import ExitCode
 from tests.support.cli import run_cli_process
 from tests.support.conformance_samples import SHOP_CATALOG
 from tests.support.processes import EXAMPLES, clean_environment, run_python
@@ -251,8 +251,8 @@ while True:
 # If only `collect` is interrupted, it waits ten seconds before it forwards the signal.
 CLI_WITH_SHORT_FORWARD_DELAY = """
 import sys
-from heliograph.apps.collect.conformance import command
-from heliograph.cli import main
+from heliograph.apps.collect._conformance import command
+from heliograph._cli import main
 command._SIGNAL_FORWARD_DELAY_S = 0.1
 sys.exit(main())
 """

@@ -29,7 +29,7 @@ from heliograph._core.context import (
     bound_as_baggage,
     with_bound,
 )
-from heliograph.otel.recording.handled_request import HandledRequest
+from heliograph.otel._recording.handled_request import HandledRequest
 
 Seen = list[Mapping[str, Any]]
 

@@ -11,8 +11,8 @@ import pytest
 
 import heliograph
 from heliograph._core import declared_catalogs
+from heliograph._tools.generators import python
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog.outputs import python
 from tests.support.exporting import run_script
 from tests.support.processes import REPOSITORY
 from tests.support.standalone import import_standalone

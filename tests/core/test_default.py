@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 import heliograph
-from heliograph import telemetry as core
+from heliograph._core import api as core
 from heliograph.testing import FrozenClock
 
 

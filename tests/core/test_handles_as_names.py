@@ -13,8 +13,8 @@ from types import ModuleType, SimpleNamespace
 import pytest
 
 from heliograph import Event, Span, Telemetry, metrics, stream
+from heliograph._tools.generators import python, standalone
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog.outputs import python, standalone
 from heliograph.handlers import Console, JsonLines, LogLine
 from heliograph.poller import Poller
 from heliograph.testing import Captured, capture

@@ -26,7 +26,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph import Error, Ok
-from heliograph.plain import (
+from heliograph._plain import (
     NARROW,
     WIDE,
     Limits,

@@ -6,8 +6,8 @@ from itertools import accumulate
 import pytest
 
 from heliograph.catalog import load_text
-from tests.catalog.outputs.support import Promtool, expect_fired
 from tests.docs.page_runner import read_blocks
+from tests.tools.generators.support import Promtool, expect_fired
 
 pytestmark = pytest.mark.thorough
 

@@ -10,8 +10,8 @@ from contextlib import suppress
 import pytest
 
 from heliograph import metrics
-from heliograph.catalog.prometheus_names import metric_name
-from heliograph.metrics.aggregate import instrument_of
+from heliograph.catalog._mapping.prometheus_names import metric_name
+from heliograph.metrics._aggregate import instrument_of
 from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import PROCESS_TIMEOUT_S, run_script, running_app

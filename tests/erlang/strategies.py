@@ -7,7 +7,7 @@ from collections.abc import Sequence
 
 from hypothesis import strategies as st
 
-from heliograph.erlang.terms import BitString, Export, ImproperList, Pid, Port, Reference, term_map
+from heliograph.erlang._terms import BitString, Export, ImproperList, Pid, Port, Reference, term_map
 from heliograph.partisan.wire import Atom, Term, exact
 
 __all__ = ["atoms", "leaves", "terms"]

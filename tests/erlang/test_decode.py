@@ -11,9 +11,9 @@ from time import process_time
 
 import pytest
 
-from heliograph.erlang.decode import _ATOM_CACHE, decode_next
-from heliograph.erlang.limits import Limits
-from heliograph.erlang.terms import BitString, Fun, ImproperList, Pid, Port, Reference
+from heliograph.erlang._decode import _ATOM_CACHE, decode_next
+from heliograph.erlang._limits import Limits
+from heliograph.erlang._terms import BitString, Fun, ImproperList, Pid, Port, Reference
 from heliograph.partisan.errors import DecodeError, RemoteError
 from heliograph.partisan.wire import Atom, Term, TermMap, decode, decode_forward, encode
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.erlang.frames import FRAME_LIMIT, frame
+from heliograph.erlang._frames import FRAME_LIMIT, frame
 from heliograph.partisan.errors import FrameError
 from heliograph.partisan.wire import FrameReader
 

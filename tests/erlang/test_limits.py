@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.erlang.limits import DEFAULT_LIMITS, Limits
+from heliograph.erlang._limits import DEFAULT_LIMITS, Limits
 
 
 @pytest.mark.parametrize("name", ["depth", "elements", "inflated", "integer"])

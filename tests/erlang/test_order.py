@@ -7,8 +7,8 @@ import random
 import pytest
 from hypothesis import given
 
-from heliograph.erlang.order import compare
-from heliograph.erlang.terms import BitString, Export, Fun, ImproperList, Pid, Port, Reference
+from heliograph.erlang._order import compare
+from heliograph.erlang._terms import BitString, Export, Fun, ImproperList, Pid, Port, Reference
 from heliograph.partisan.wire import Atom, Term, TermMap, exact, order_key
 from tests.erlang.strategies import terms
 

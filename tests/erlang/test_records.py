@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.erlang import Atom, Limits, Record, compare, decode, encode, same
+from heliograph.erlang._text import format_term
 from heliograph.erlang.errors import DecodeError, EncodeError
-from heliograph.erlang.text import format_term
 from tests.erlang.strategies import atoms, terms
 
 

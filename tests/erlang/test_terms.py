@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.erlang.terms import BitString, Export, ImproperList, Pid, same, term_map
+from heliograph.erlang._terms import BitString, Export, ImproperList, Pid, same, term_map
 from heliograph.partisan.wire import Atom, Term, TermMap, exact
 
 

@@ -6,8 +6,17 @@ import pickle
 
 import pytest
 
-from heliograph.erlang.terms import BitString, Export, Fun, ImproperList, Pid, Port, Reference, same
-from heliograph.erlang.text import format_term, parse_term
+from heliograph.erlang._terms import (
+    BitString,
+    Export,
+    Fun,
+    ImproperList,
+    Pid,
+    Port,
+    Reference,
+    same,
+)
+from heliograph.erlang._text import format_term, parse_term
 from heliograph.partisan.errors import LocalError, TermSyntaxError
 from heliograph.partisan.wire import Atom, Term, TermMap
 

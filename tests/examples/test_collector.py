@@ -19,8 +19,8 @@ import pytest
 import yaml
 
 from heliograph import Telemetry, metrics, web
-from heliograph.catalog.prometheus_names import metric_name
-from heliograph.otel.backends.bridge_monitor import BridgeMonitor
+from heliograph.catalog._mapping.prometheus_names import metric_name
+from heliograph.otel._backends.bridge_monitor import BridgeMonitor
 from tests.support.exporting import exporting
 from tests.support.http_client import http_get
 from tests.support.ports import free_port, is_listening

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from heliograph.catalog import load
-from heliograph.handlers.catalog_traits import TraitResolver, Traits
+from heliograph.handlers._catalog_traits import TraitResolver, Traits
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,7 @@ from heliograph import Telemetry
 from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.shapes import check_file
 from heliograph.catalog import ConfigError, attach_from_config
-from heliograph.catalog.handlers_file import HANDLERS, plan_handlers
+from heliograph.catalog._handlers_file import HANDLERS, plan_handlers
 
 FILE = """\
 catalogs: [shop.yaml]

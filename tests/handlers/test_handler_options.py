@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from heliograph import Telemetry
-from heliograph.handlers import handler_options, json_line
-from heliograph.handlers.handler_options import HandlerCache
+from heliograph.handlers import _handler_options as handler_options
+from heliograph.handlers import json_line
+from heliograph.handlers._handler_options import HandlerCache
 
 
 class RecordingHandler:

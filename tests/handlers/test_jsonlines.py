@@ -20,7 +20,9 @@ from hypothesis import strategies as st
 
 from heliograph import Error, Telemetry
 from heliograph.events import JSONLINES_DROPPED
-from heliograph.handlers import JsonLines, json_line, jsonlines, rotating_file
+from heliograph.handlers import JsonLines, json_line
+from heliograph.handlers import _jsonlines as jsonlines
+from heliograph.handlers import _rotating_file as rotating_file
 from heliograph.testing import FrozenClock, frozen_clock
 from tests.support.processes import fork_child, wait_for_child
 from tests.support.threads import run_concurrently

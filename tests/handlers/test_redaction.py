@@ -11,9 +11,9 @@ import pytest
 
 import heliograph
 from heliograph import Telemetry
+from heliograph._tools.generators import python
 from heliograph.catalog import Catalog, load, load_text
-from heliograph.catalog.model import Document
-from heliograph.catalog.outputs import python
+from heliograph.catalog._model import Document
 from heliograph.handlers import Console, LogLine
 
 USERS = """

@@ -19,9 +19,10 @@ from heliograph._core import declared_catalogs
 from heliograph._core.module_policy import derived_declarations
 from heliograph._core.policy import Policy
 from heliograph.catalog import load, load_text
-from heliograph.catalog.embedded_catalog import serialize_embedded
-from heliograph.catalog.policy import declarations_of
-from heliograph.handlers import Console, JsonLines, LogLine, undeclared_keys
+from heliograph.catalog._embedding.embedded_catalog import serialize_embedded
+from heliograph.catalog._policy import declarations_of
+from heliograph.handlers import Console, JsonLines, LogLine
+from heliograph.handlers import _undeclared_keys as undeclared_keys
 from tests.support.catalog_sources import SOURCES, make_known
 
 pytestmark = pytest.mark.telemetry_lenient(reason="emits undeclared keys")

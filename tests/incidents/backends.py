@@ -10,9 +10,9 @@ from urllib.parse import urlencode
 
 import yaml
 
+from heliograph._tools.generators import alerts
 from heliograph.catalog import load_document
-from heliograph.catalog.outputs import alerts
-from heliograph.catalog.units import seconds
+from heliograph.catalog._units import seconds
 from tests.support.dashboards import panel_query
 from tests.support.http_client import http_get, http_request
 from tests.support.ports import free_port, is_listening

@@ -10,8 +10,8 @@ from typing import Any
 from heliograph import Telemetry, metrics
 from heliograph.catalog import Catalog, load_text
 from heliograph.metrics import Aggregate, Definition
-from heliograph.metrics.points import NumberPoint
-from heliograph.metrics.shared.workers import Workers
+from heliograph.metrics._points import NumberPoint
+from heliograph.metrics._shared.workers import Workers
 from heliograph.testing.reporters import Reported, reported
 
 ORDER_EVENT = "shop.order"

@@ -17,7 +17,7 @@ from opentelemetry.sdk.metrics.export import (
 )
 from opentelemetry.sdk.metrics.view import ExponentialBucketHistogramAggregation
 
-from heliograph.metrics.exponential_buckets import MAX_SCALE, ExponentialBuckets, bucket_index
+from heliograph.metrics._exponential_buckets import MAX_SCALE, ExponentialBuckets, bucket_index
 
 POSITIVE = st.floats(min_value=0, exclude_min=True, allow_infinity=False, allow_nan=False)
 VALUES = st.one_of(

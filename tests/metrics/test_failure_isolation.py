@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from heliograph import Telemetry, metrics
-from heliograph.metrics.aggregators import LastValue
-from heliograph.metrics.points import MetricPoints, NumberPoint
-from heliograph.metrics.prometheus_text import exposition
-from heliograph.metrics.shared.workers import Workers
+from heliograph.metrics._aggregators import LastValue
+from heliograph.metrics._points import MetricPoints, NumberPoint
+from heliograph.metrics._prometheus_text import exposition
+from heliograph.metrics._shared.workers import Workers
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from heliograph import Error, Ok, Telemetry
+from heliograph._tools.checks.lint import lint
 from heliograph.catalog import Catalog, CatalogError, load, load_text
-from heliograph.catalog.checks.lint import lint
-from heliograph.catalog.exported import metric_attributes, otel_instrument, value_type
-from heliograph.catalog.find import load_installed
-from heliograph.catalog.metric_defaults import BYTES, default_buckets
+from heliograph.catalog._find import load_installed
+from heliograph.catalog._mapping.exported import metric_attributes, otel_instrument, value_type
+from heliograph.catalog._metric_defaults import BYTES, default_buckets
 from heliograph.metrics import (
     Aggregate,
     Condition,
@@ -24,7 +24,7 @@ from heliograph.metrics import (
     Tag,
     from_catalog,
 )
-from heliograph.metrics.aggregate import instrument_of
+from heliograph.metrics._aggregate import instrument_of
 
 SHOP = """
 catalog: shop

@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from heliograph import Telemetry, metrics
-from heliograph.metrics.series.series_table import Table
+from heliograph.metrics._series.series_table import Table
 from heliograph.testing import frozen_clock
 
 EVENT = "mill.weighed"

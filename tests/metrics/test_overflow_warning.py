@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING
 import pytest
 
 from heliograph import Telemetry, metrics
-from heliograph.metrics.series import past_totals
-from heliograph.metrics.series.values_without_events import VALUE, scalars
-from heliograph.metrics.shared.workers import Workers
+from heliograph.metrics._series import past_totals
+from heliograph.metrics._series.values_without_events import VALUE, scalars
+from heliograph.metrics._shared.workers import Workers
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from heliograph.metrics.points import Temporality
+    from heliograph.metrics._points import Temporality
 
 VISITS = metrics.counter(
     "site.visits", event="site.visit", tags=["method", "user"], cardinality_limit=3

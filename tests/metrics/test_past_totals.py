@@ -10,7 +10,7 @@ import pytest
 
 from heliograph import Telemetry, metrics
 from heliograph.metrics import Aggregate
-from heliograph.metrics.series import past_totals
+from heliograph.metrics._series import past_totals
 
 ORDER = "shop.order.placed"
 TAGGED: dict[str, Any] = {"event": ORDER, "tags": ["country"]}

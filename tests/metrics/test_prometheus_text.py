@@ -21,8 +21,8 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families 
 from prometheus_client.parser import text_string_to_metric_families as plain
 
 from heliograph import Telemetry, catalog, metrics
-from heliograph.metrics.points import HistogramPoint, MetricPoints, NumberPoint
-from heliograph.metrics.prometheus_text import exposition, target_info
+from heliograph.metrics._points import HistogramPoint, MetricPoints, NumberPoint
+from heliograph.metrics._prometheus_text import exposition, target_info
 
 EVENT = "shop.order"
 EVERYTHING = Path(__file__).parents[1] / "data" / "everything.yaml"

@@ -19,9 +19,9 @@ from hypothesis import strategies as st
 
 from heliograph import Error, Ok, Telemetry, metrics
 from heliograph.catalog import Catalog
-from heliograph.catalog.find import load_installed
+from heliograph.catalog._find import load_installed
 from heliograph.metrics import Aggregate, Definition, from_catalog
-from heliograph.metrics.definitions import Tag
+from heliograph.metrics._definitions import Tag
 from heliograph.testing.reporters import reported
 
 EVENT = "a.b"

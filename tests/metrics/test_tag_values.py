@@ -11,7 +11,7 @@ from uuid import UUID
 
 import pytest
 
-from heliograph.metrics.tag_values import (
+from heliograph.metrics._tag_values import (
     MAX_TAG_LENGTH,
     InvalidTagError,
     as_text,

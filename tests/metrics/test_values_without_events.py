@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from heliograph.metrics import Aggregate, Definition, DefinitionError, HistogramPoint, NumberPoint
-from heliograph.metrics.series.values_without_events import VALUE, scalars
-from heliograph.metrics.shared.slot_files import Slot
-from heliograph.metrics.shared.workers import Workers
+from heliograph.metrics._series.values_without_events import VALUE, scalars
+from heliograph.metrics._shared.slot_files import Slot
+from heliograph.metrics._shared.workers import Workers
 from tests.metrics.support import ORDER_COUNTER, ORDER_EVENT, FakeWorker
 
 SPAN = (7, 8)

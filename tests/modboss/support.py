@@ -189,4 +189,4 @@ def paused_gc() -> Iterator[None]:
 
 def _is_inside_device_call(frame: FrameType) -> bool:
     modules = (caller.f_globals.get("__name__") for caller, _ in traceback.walk_stack(frame))
-    return "heliograph.modboss.device" in modules
+    return "heliograph.modboss._device" in modules

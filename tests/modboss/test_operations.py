@@ -45,8 +45,8 @@ from heliograph.modboss import (
     read,
     write,
 )
-from heliograph.modboss.engine.operation_events import Prepared
-from heliograph.modboss.engine.plan_cache import PlanCache
+from heliograph.modboss._engine.operation_events import Prepared
+from heliograph.modboss._engine.plan_cache import PlanCache
 from heliograph.stream import Snapshot
 from heliograph.testing import Captured, capture
 

@@ -21,8 +21,8 @@ from pymodbus.simulator import DataType, SimData, SimDevice
 from heliograph import Error, Ok
 from heliograph.apps.collect import Receiver
 from heliograph.modboss import AsyncDevice, Device, DeviceError, Schema, coil, holding_register
-from heliograph.modboss.links.pymodbus_compat import fault_of
-from heliograph.modboss.pymodbus_instrumentor import PymodbusInstrumentor
+from heliograph.modboss._links.pymodbus_compat import fault_of
+from heliograph.modboss._pymodbus_instrumentor import PymodbusInstrumentor
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.support.ports import free_port

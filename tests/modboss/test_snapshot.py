@@ -23,8 +23,8 @@ from heliograph.modboss import (
     holding_register,
     input_register,
 )
+from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss.faults import IllegalDataAddressError
-from heliograph.modboss.object_types import ObjectType
 from heliograph.modboss.snapshot import (
     MAX_BYTES,
     Change,

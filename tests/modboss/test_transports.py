@@ -22,7 +22,7 @@ from heliograph.modboss import (
     Udp,
     transport_from_url,
 )
-from heliograph.modboss.transports import full_url
+from heliograph.modboss._transports import full_url
 from tests.support.modbus import certificate_files
 
 

@@ -14,10 +14,10 @@ from opentelemetry.sdk.trace.id_generator import IdGenerator, RandomIdGenerator
 from opentelemetry.sdk.trace.sampling import DEFAULT_ON, Sampler
 
 from heliograph import Telemetry
-from heliograph.otel.logs import LogBridge, OwnLogging
-from heliograph.otel.recording.recorded_span import OwnSpan
-from heliograph.otel.recording.sdk_names import LogRecordLimits, limit_options
-from heliograph.otel.spans import OwnTracing, SpanBridge
+from heliograph.otel._conversion.logs import LogBridge, OwnLogging
+from heliograph.otel._conversion.spans import OwnTracing, SpanBridge
+from heliograph.otel._recording.recorded_span import OwnSpan
+from heliograph.otel._recording.sdk_names import LogRecordLimits, limit_options
 from tests.support.bakery import bakery_catalog
 from tests.support.sdk_logs import (
     InMemoryLogRecordExporter,

@@ -14,7 +14,7 @@ from opentelemetry.sdk.metrics.export import (
 )
 from opentelemetry.sdk.trace import ReadableSpan
 
-from heliograph.otel.recording.recorded_span import OwnSpan
+from heliograph.otel._recording.recorded_span import OwnSpan
 from tests.support.sdk_logs import ReadableLogRecord
 
 

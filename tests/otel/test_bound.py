@@ -15,8 +15,8 @@ from opentelemetry import baggage, context, trace
 import heliograph
 from heliograph import Telemetry
 from heliograph.apps.collect import NumberPoint
-from heliograph.apps.collect.conformance.expected import of_documents
-from heliograph.apps.collect.conformance.validator import Validator
+from heliograph.apps.collect._conformance.expected import of_documents
+from heliograph.apps.collect._conformance.validator import Validator
 from heliograph.catalog import load_text
 from tests.support.collectors import FakeCollector, Rotel
 from tests.support.exporting import exporting, run_script

@@ -15,9 +15,9 @@ from opentelemetry import baggage, context, trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.sampling import ALWAYS_OFF, DEFAULT_ON
 
-from heliograph.otel.auto_instrumentation.api_spans import UnsampledApiSpan
-from heliograph.otel.propagation.propagator import OtelPropagator
-from heliograph.otel.spans import SpanBridge
+from heliograph.otel._auto_instrumentation.api_spans import UnsampledApiSpan
+from heliograph.otel._conversion.spans import SpanBridge
+from heliograph.otel._propagation.propagator import OtelPropagator
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import run_script
 

@@ -28,8 +28,8 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 
 import heliograph
 from heliograph import Error, Ok, Telemetry, otel
+from heliograph._tools.drafts.draft import Draft
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog.new.draft import Draft
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import NEVER_S, exporting
 from tests.support.known_catalogs import forget_catalogs

@@ -399,7 +399,7 @@ def test_definition_that_refers_to_a_queue_leaves_it_usable_in_a_spawned_child(t
 
 def write_typed_module(directory, catalog):
     (directory / "mill.yaml").write_text(catalog)
-    generate = "from heliograph.cli import main; main()"
+    generate = "from heliograph._cli import main; main()"
     module = run_script(generate, "catalog", "python", "mill.yaml", cwd=directory).stdout
     (directory / "mill_events.py").write_text(module)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
+from heliograph._tools.generators import python, standalone
 from heliograph.catalog import load_text
-from heliograph.catalog.outputs import python, standalone
 from tests.support.exporting import run_script
 
 DEPOT = """

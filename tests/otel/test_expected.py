@@ -8,8 +8,8 @@ import json
 import pytest
 
 from heliograph import Telemetry
+from heliograph._tools.generators import markdown
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog.outputs import markdown
 from heliograph.testing import capture
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting

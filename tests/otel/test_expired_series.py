@@ -9,7 +9,7 @@ from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 
 from heliograph import metrics, otel
 from heliograph.catalog import Catalog, load_text
-from heliograph.metrics.series import past_totals
+from heliograph.metrics._series import past_totals
 from heliograph.store import DiskBuffer
 from tests.support.fake_backends import FakePrometheus
 from tests.support.scripted_collector import metrics_of, serve_otlp_http

@@ -30,10 +30,10 @@ from benchmarks.otel import yardstick
 from heliograph import Error, Ok, Telemetry
 from heliograph.catalog import load
 from heliograph.metrics import Aggregate, from_catalog
-from heliograph.otel.logs import LogBridge, OwnLogging
-from heliograph.otel.metrics import MeterBridge, sampled_span
-from heliograph.otel.recording.recorded_span import OwnSpan, readable
-from heliograph.otel.spans import OwnTracing, SpanBridge
+from heliograph.otel._conversion.logs import LogBridge, OwnLogging
+from heliograph.otel._conversion.metrics import MeterBridge, sampled_span
+from heliograph.otel._conversion.spans import OwnTracing, SpanBridge
+from heliograph.otel._recording.recorded_span import OwnSpan, readable
 from heliograph.testing import FrozenClock, frozen_clock
 from tests.otel.snapshots import snapshot_log, snapshot_metrics, snapshot_spans
 from tests.otel.suites.metric_conversion import to_metrics_data

@@ -16,7 +16,7 @@ from opentelemetry import trace
 
 from heliograph.catalog import load
 from heliograph.otel import ConfigurationError, TailSampling, instrument
-from heliograph.otel.process import grace_period, hooks
+from heliograph.otel._process import grace_period, hooks
 from tests.support.exporting import run_script
 from tests.support.processes import BIN
 from tests.support.scripted_collector import Response, serve_otlp_http
@@ -243,7 +243,7 @@ def test_bridge_keeps_running_if_its_replacement_fails(start, receiver, telemetr
     bridge = start()
     handlers = telemetry.list_handlers()
     failure = Mock(side_effect=RuntimeError("can't start new thread"))
-    monkeypatch.setattr("heliograph.otel.delivery.export_thread.Sender.start", failure)
+    monkeypatch.setattr("heliograph.otel._delivery.export_thread.Sender.start", failure)
     with telemetry.span("shop.checkout"):
         assert start(disabled_hooks="all").disabled
 
@@ -294,7 +294,7 @@ sell()
 def test_sigterm_waits_for_the_final_export_of_a_replaced_bridge(receiver):
     script = """
 import signal, threading
-from heliograph.otel import bridge
+from heliograph.otel import _bridge as bridge
 
 configure(signals=["logs"], delay=600)
 heliograph.execute("mill.ground")
@@ -340,7 +340,7 @@ class TestGlobalProviders:
     def test_multiprocess_library_metrics_continue_with_their_values(self, receiver, tmp_path):
         script = """
 from prometheus_client import Counter, Gauge
-from heliograph.otel.backends import pipeline_metrics
+from heliograph.otel._backends import pipeline_metrics
 pipeline_metrics._ELECTION_INTERVAL_S = 600
 bridge = automatic()
 meter.create_observable_up_down_counter("pool.size", [lambda _: [metrics.Observation(5)]])

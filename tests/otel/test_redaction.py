@@ -3,8 +3,8 @@
 
 import pytest
 
+from heliograph._tools.generators import standalone
 from heliograph.catalog import load_text
-from heliograph.catalog.outputs import standalone
 from tests.support.exporting import run_script
 from tests.support.scripted_collector import serve_otlp_http
 

@@ -14,7 +14,7 @@ from opentelemetry.sdk.trace.sampling import TraceIdRatioBased
 import heliograph
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
-from heliograph.otel.auto_instrumentation.added_processors import AddedProcessor
+from heliograph.otel._auto_instrumentation.added_processors import AddedProcessor
 from tests.support.exporting import run_script
 from tests.support.standalone import import_standalone, set_providers
 from tests.support.timeouts import WAIT_TIMEOUT_S

@@ -11,8 +11,8 @@ from opentelemetry import trace
 
 import heliograph
 from heliograph import Error
-from heliograph.catalog.bound_redaction import current_redactor
-from heliograph.catalog.export_redaction import observations
+from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.catalog._redaction.export_redaction import observations
 from tests.support.exporting import exporting, run_script
 from tests.support.scripted_collector import serve_otlp_http
 
@@ -52,7 +52,7 @@ from opentelemetry.sdk._logs.export import SimpleLogRecordProcessor
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from heliograph import otel
-from heliograph.otel.recording.sdk_names import SdkLoggerProvider
+from heliograph.otel._recording.sdk_names import SdkLoggerProvider
 tracers, loggers = TracerProvider(), SdkLoggerProvider()
 tracers.add_span_processor(SimpleSpanProcessor(OTLPSpanExporter()))
 loggers.add_log_record_processor(SimpleLogRecordProcessor(OTLPLogExporter()))
@@ -66,7 +66,7 @@ from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExport
 from opentelemetry.sdk._logs.export import SimpleLogRecordProcessor
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from heliograph import otel
-from heliograph.otel.recording.sdk_names import get_logger_provider
+from heliograph.otel._recording.sdk_names import get_logger_provider
 otel.configure("none", auto_instrument=True)
 trace.get_tracer_provider().add_span_processor(SimpleSpanProcessor(OTLPSpanExporter()))
 get_logger_provider().add_log_record_processor(SimpleLogRecordProcessor(OTLPLogExporter()))
@@ -75,7 +75,7 @@ PRELUDE = """
 import contextlib, json, logging, os
 import heliograph
 from opentelemetry import trace
-from heliograph.otel.recording.sdk_names import get_logger_provider
+from heliograph.otel._recording.sdk_names import get_logger_provider
 secret = os.environ["PLANTED"]
 url = f"postgresql://mill:{secret}@db/mill"
 tracer, log = trace.get_tracer("library"), logging.getLogger("app")

@@ -11,8 +11,8 @@ from opentelemetry import trace
 from opentelemetry.sdk.trace.sampling import TraceIdRatioBased
 
 from heliograph._util.randomness import rng
-from heliograph.otel.recording import ids
-from heliograph.otel.settings.backoff import Backoff
+from heliograph.otel._recording import ids
+from heliograph.otel._settings.backoff import Backoff
 from tests.support.exporting import exporting, run_script
 from tests.support.seeds import global_random_untouched, seeded
 
@@ -119,7 +119,7 @@ for _ in range(5):
 def test_forked_child_reseeds_the_generator(fork):
     script = f"""
 import ctypes, os
-from heliograph.otel.recording import ids
+from heliograph.otel._recording import ids
 
 ids.time_ns = lambda: 0
 child = {fork}()

@@ -11,8 +11,8 @@ from opentelemetry import trace
 
 import heliograph
 from heliograph import otel
-from heliograph.web.metrics_endpoint import show_metrics
-from heliograph.web.routes import WebRequest
+from heliograph.web._metrics_endpoint import show_metrics
+from heliograph.web._routes import WebRequest
 from tests.support.bakery import bakery_catalog
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting

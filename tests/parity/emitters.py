@@ -9,8 +9,8 @@ from types import ModuleType
 from typing import Any
 
 import heliograph
+from heliograph._tools.generators import python
 from heliograph.catalog import load_text
-from heliograph.catalog.outputs import python
 from tests.parity.quarry import CRUSH, catalog_text
 from tests.parity.workload import Operation
 from tests.support.standalone import import_standalone

@@ -33,7 +33,7 @@ from opentelemetry.sdk.metrics.export import AggregationTemporality, InMemoryMet
 from heliograph import otel
 from heliograph.apps import collect
 from heliograph.catalog import Catalog, load_text
-from heliograph.metrics.series import past_totals
+from heliograph.metrics._series import past_totals
 from tests.parity import quarry
 from tests.parity.emitters import BatchEmitter, Emitter, ModuleEmitter, UndeclaredEmitter
 from tests.parity.facts import Facts, read_export, read_scrape

@@ -18,11 +18,11 @@ import random
 from collections.abc import Sequence
 from typing import Any
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.hyparview import HyParView
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom, NodeSpec, Term
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     Disconnect,
     Forward,

@@ -23,10 +23,10 @@ import random
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from heliograph.erlang.terms import same
-from heliograph.erlang.text import format_term
-from heliograph.partisan.protocol import MEMBERSHIP, MembershipState, NodeCore, inputs
-from heliograph.partisan.protocol.effects import (
+from heliograph.erlang._terms import same
+from heliograph.erlang._text import format_term
+from heliograph.partisan._protocol import MEMBERSHIP, MembershipState, NodeCore, inputs
+from heliograph.partisan._protocol.effects import (
     CallRequested,
     CancelTimer,
     Dial,
@@ -37,9 +37,9 @@ from heliograph.partisan.protocol.effects import (
     Transmit,
     Write,
 )
-from heliograph.partisan.protocol.heliograph_marks import new_identity
+from heliograph.partisan._protocol.heliograph_marks import new_identity
 from heliograph.partisan.wire import Atom, Term, exact
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     Ack,
     AckedForward,
@@ -59,7 +59,7 @@ from heliograph.partisan.wire.messages import (
     parse,
     parse_payload,
 )
-from heliograph.partisan.wire.refs import RemoteRef
+from heliograph.partisan.wire._refs import RemoteRef
 from tests.partisan.player import Player
 from tests.partisan.recording import ANONYMOUS_NODE, Record, ReplayError, Scene, wire_term
 from tests.partisan.term_unifier import TermUnifier

@@ -14,9 +14,9 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from heliograph.partisan.protocol.relay import Passed, Relays, Step
+from heliograph.partisan._protocol.relay import Passed, Relays, Step
 from heliograph.partisan.wire import Atom, Term, exact
-from heliograph.partisan.wire.messages import UNDEFINED, Forward, Message, RawRelay, Relay
+from heliograph.partisan.wire._messages import UNDEFINED, Forward, Message, RawRelay, Relay
 from tests.partisan.recording import Record, ReplayError
 from tests.partisan.tree_replay import TreePlayer
 

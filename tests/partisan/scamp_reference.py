@@ -9,7 +9,7 @@ from random import Random
 from typing import Any
 
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     ForwardSubscription,
     RemoveSubscription,
     ReplaceSubscription,

@@ -9,8 +9,9 @@ from typing import Any
 
 import pytest
 
-from heliograph.partisan import JoinError, ListenError, Node, own_addresses
-from heliograph.partisan.own_addresses import advertised_addresses
+from heliograph.partisan import JoinError, ListenError, Node
+from heliograph.partisan import _own_addresses as own_addresses
+from heliograph.partisan._own_addresses import advertised_addresses
 from heliograph.partisan.wire import ListenAddr
 
 LOOPBACK = ListenAddr("127.0.0.1", 10200)
@@ -32,7 +33,7 @@ def test_dual_stack_host_is_advertised_in_the_listeners_address_family(
     async def resolve(*_: object, **__: object) -> list[Any]:
         return [(0, 0, 0, "", (ip, 0)) for ip in ("::1", "127.0.0.1", "fe80::1%eth0")]
 
-    monkeypatch.setattr("heliograph.partisan.addresses.addresses", resolve)
+    monkeypatch.setattr("heliograph.partisan._addresses.addresses", resolve)
 
     assert advertised("both:1") == ["127.0.0.1:1"]
     assert advertised("both:1", listening=ListenAddr("::1", 10200)) == ["[::1]:1"]
@@ -42,7 +43,7 @@ def test_unknown_host_is_named_in_the_error(monkeypatch: pytest.MonkeyPatch) -> 
     async def unknown(*_: object, **__: object) -> None:
         raise socket.gaierror(-2, "Name or service not known")
 
-    monkeypatch.setattr("heliograph.partisan.addresses.addresses", unknown)
+    monkeypatch.setattr("heliograph.partisan._addresses.addresses", unknown)
 
     with pytest.raises(ListenError, match="cannot advertise orders:1: unknown host"):
         advertised("orders:1")

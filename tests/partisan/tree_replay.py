@@ -7,11 +7,11 @@ import random
 from collections.abc import Iterable
 from typing import Any, cast
 
-from heliograph.partisan.protocol.broadcast_handlers import BroadcastHandler
-from heliograph.partisan.protocol.causal import CausalOrder
-from heliograph.partisan.protocol.plumtree import Plumtree, PlumtreeConfig, Push
+from heliograph.partisan._protocol.broadcast_handlers import BroadcastHandler
+from heliograph.partisan._protocol.causal import CausalOrder
+from heliograph.partisan._protocol.plumtree import Plumtree, PlumtreeConfig, Push
 from heliograph.partisan.wire import Atom, Term, exact
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     Ack,
     AckedForward,

@@ -16,7 +16,8 @@ import pytest
 
 from heliograph import Telemetry
 from heliograph._util.forks import locks
-from heliograph.poller import Poller, fork_guard
+from heliograph.poller import Poller
+from heliograph.poller import _fork_guard as fork_guard
 from tests.support.processes import run_in_child, run_python
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
@@ -179,7 +180,7 @@ def test_measurement_does_not_start_during_a_fork(poller, telemetry, in_thread, 
             other_is_due.set()
         return await fork_guard.begin_run(name, **options)
 
-    monkeypatch.setattr("heliograph.poller.runner.begin_run", announce_and_begin)
+    monkeypatch.setattr("heliograph.poller._runner.begin_run", announce_and_begin)
 
     async def measure() -> None:
         started.set()
@@ -240,7 +241,8 @@ def test_restart_without_fork_hooks_forgets_the_parents_runs():
 LATE_HOOKS_APP = """
 import asyncio, os, threading, time
 from heliograph._util.forks import locks
-from heliograph.poller import Poller, fork_guard
+from heliograph.poller import _fork_guard as fork_guard
+from heliograph.poller import Poller
 from loguru import logger
 
 locks._PAUSE_TIMEOUT_S, locks._ACQUIRE_TIMEOUT_S = 20, 40

@@ -16,8 +16,8 @@ from opentelemetry import metrics, trace
 
 import heliograph
 from heliograph import otel
-from heliograph.otel.process.bridge_registry import running_bridges
-from heliograph.otel.recording.sdk_names import get_logger_provider, set_logger_provider
+from heliograph.otel._process.bridge_registry import running_bridges
+from heliograph.otel._recording.sdk_names import get_logger_provider, set_logger_provider
 from tests.privacy import scrubbers
 from tests.privacy.kinds import CANARIES, KINDS
 from tests.privacy.outputs import OUTPUTS

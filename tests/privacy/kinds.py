@@ -14,7 +14,7 @@ from opentelemetry import metrics, trace
 
 import heliograph
 from heliograph.handlers import add_context
-from heliograph.otel.recording.sdk_names import get_logger_provider
+from heliograph.otel._recording.sdk_names import get_logger_provider
 from tests.privacy import scrubbers
 from tests.privacy.canaries import Canary, Route
 from tests.privacy.scrubbers import (

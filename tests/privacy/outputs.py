@@ -120,7 +120,7 @@ def _stream(file: TextIO) -> Iterator[None]:
 def _scrape(file: TextIO) -> Iterator[None]:
     """Define metrics in code with every key as a tag, mount the live page, and scrape /metrics."""
     from heliograph import web
-    from heliograph.web.page.live_page import _recorders
+    from heliograph.web._page.live_page import _recorders
 
     tags = ["door", "holder", "label", "note", "link", "former"]
     definitions = [

@@ -14,7 +14,7 @@ from typing import Any
 from opentelemetry import trace
 from opentelemetry.sdk.trace import SpanProcessor
 
-from heliograph.otel.recording.sdk_names import LogRecordProcessor, get_logger_provider
+from heliograph.otel._recording.sdk_names import LogRecordProcessor, get_logger_provider
 from tests.privacy.canaries import scrub
 
 try:

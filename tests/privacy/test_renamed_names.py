@@ -65,7 +65,7 @@ def run_renamed(tmp_path: Path, collector: FakeCollector):
 LAUNCHED_APP = """
 from opentelemetry import metrics, trace
 from heliograph import otel
-from heliograph.otel.recording.sdk_names import get_logger_provider
+from heliograph.otel._recording.sdk_names import get_logger_provider
 
 tracer = trace.get_tracer("client")
 logger = get_logger_provider().get_logger("client")

@@ -80,8 +80,8 @@ class Vault:
 
 
 def _generate() -> None:
+    from heliograph._tools.generators import python, standalone
     from heliograph.catalog import load_text
-    from heliograph.catalog.outputs import python, standalone
 
     text = CATALOG.read_text("utf-8")
     Path("vault_typed.py").write_text(python.render(load_text(text)), "utf-8")

@@ -27,8 +27,8 @@ from typing import Any
 import click
 
 from heliograph.catalog import load
-from heliograph.cli import main
-from heliograph.cli.root import root
+from heliograph._cli import main
+from heliograph._cli.root import root
 from tests.released.documented_names import (
     Entry,
     find_documented_members,

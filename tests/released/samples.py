@@ -25,7 +25,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from shutil import copytree
 
-from heliograph.cli.modbus.register_arguments import load_schema
+from heliograph._cli.modbus.register_arguments import load_schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.support.collectors import FakeCollector
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -86,7 +86,7 @@ socket.gethostname = lambda: "sample"
 """
 RUN_COMMAND = """\
 import sys
-from heliograph.cli import main
+from heliograph._cli import main
 sys.exit(main(sys.argv[1:]))
 """
 # Exits without cleanup, as a killed process would.
@@ -139,7 +139,7 @@ pathlib.Path("handles.pickle").write_bytes(pickle.dumps((SHIP, QUEUED)))
 # Records the counters as soon as they are known, instead of waiting for three full hours.
 SKIP_TO_FULL_HOURS = f"""\
 import asyncio
-from heliograph.apps.gateway.mqtt.missed_hours import MissedHours
+from heliograph.apps.gateway._mqtt.missed_hours import MissedHours
 
 async def record_hours(self):
     while not self._totals():

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.catalog.checks.diff import compare
-from heliograph.catalog.loading.loader import load_document
+from heliograph._tools.checks.diff import compare
+from heliograph.catalog._loading.loader import load_document
 from heliograph.handlers import JsonLines
 from tests.released.api_snapshot import (
     check_signature,
@@ -46,7 +46,7 @@ def test_new_record_has_only_documented_names() -> None:
 
     assert "execute" in modules["heliograph"]
     assert "configure" in modules["heliograph.otel"]
-    assert "heliograph.otel.auto_instrumentation" not in modules
+    assert "heliograph.otel._auto_instrumentation" not in modules
     assert "Atom" in modules["heliograph.partisan"]  # only the guides import it from there
     assert "padded" not in modules["heliograph.partisan"]["RemoteRef"]["members"]
     assert "call" in modules["heliograph.partisan"]["BlockingNode"]["members"]

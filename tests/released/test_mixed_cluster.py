@@ -15,7 +15,7 @@ from datetime import timedelta
 
 import pytest
 
-from heliograph.apps.gateway.device_assignment import owner
+from heliograph.apps.gateway._cluster.device_assignment import owner
 from heliograph.partisan import CausalConfig
 from tests.apps.gateway.fleet import GATEWAY_NAMES, Fleet
 from tests.released.releases import RECORDS_DIR, ROOT, Release

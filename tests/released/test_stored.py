@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 import yaml
 
-from heliograph.apps.beam.config import load as load_observer_config
+from heliograph.apps._beam.config import load as load_observer_config
 from heliograph.apps.gateway import load as load_gateway_config
 from heliograph.catalog import load
-from heliograph.cli.modbus.register_arguments import load_schema
+from heliograph._cli.modbus.register_arguments import load_schema
 from heliograph.handlers import JsonLines
 from heliograph.modboss import Device
 from heliograph.modboss.snapshot import Snapshot, diff

@@ -10,7 +10,7 @@ import re
 import pytest
 
 from heliograph.catalog import load_document
-from heliograph.catalog.prometheus_names import alert_name
+from heliograph.catalog._mapping.prometheus_names import alert_name
 from tests.released.releases import find_latest_release
 from tests.support.processes import EXAMPLES, REPOSITORY
 

@@ -10,8 +10,8 @@ import jsonschema
 import pytest
 import yaml
 
+from heliograph._tools.checks.lint import lint
 from heliograph.catalog import load
-from heliograph.catalog.checks.lint import lint
 
 CATALOGS = Path(__file__).parents[2] / "catalogs"
 NAMES = ("gateway", "heliograph", "modboss", "partisan")

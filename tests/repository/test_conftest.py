@@ -42,7 +42,7 @@ PROPERTY_TEST = """
 
     def test_examples_are_repeatable():
         before = generate_examples()
-        import heliograph.partisan.node
+        import heliograph.partisan._node
 
         assert generate_examples() == before
 """

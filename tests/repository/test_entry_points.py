@@ -13,9 +13,9 @@ from opentelemetry.sdk.trace import TracerProvider
 
 from heliograph import _entry_points
 from heliograph._util import launcher
-from heliograph.otel.distribution import HeliographDistribution
-from heliograph.otel.instrumentor import HeliographInstrumentor
-from heliograph.otel.recording.sdk_names import get_logger_provider
+from heliograph.otel._launcher.distribution import HeliographDistribution
+from heliograph.otel._launcher.instrumentor import HeliographInstrumentor
+from heliograph.otel._recording.sdk_names import get_logger_provider
 
 PROVIDER_VARIABLES = {
     "_TRACER_PROVIDER": trace.get_tracer_provider,
@@ -97,7 +97,7 @@ def test_catalogs_variable_enables_the_instrumentor(monkeypatch):
 
 def test_import_error_is_logged_instead_of_aborting_the_launcher(monkeypatch, caplog):
     monkeypatch.setenv("HELIOGRAPH_CATALOGS", "modboss")
-    monkeypatch.setitem(sys.modules, "heliograph.otel.instrumentor", None)
+    monkeypatch.setitem(sys.modules, "heliograph.otel._launcher.instrumentor", None)
 
     assert isinstance(_entry_points.create_instrumentor(), _entry_points._NoOpInstrumentor)
     assert "heliograph.otel can't be imported" in caplog.text

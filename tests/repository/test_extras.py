@@ -9,8 +9,8 @@ import sys
 
 import pytest
 
+from heliograph._cli.exit_codes import known_failure
 from heliograph._util.import_errors import Extra, install_hint
-from heliograph.cli.exit_codes import known_failure
 from tests.support.processes import REPOSITORY, run_process
 
 

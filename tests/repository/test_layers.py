@@ -33,19 +33,20 @@ ALLOWED = {
     },
     "beam": {"anyio"},
     "catalog": {"yaml"},
-    "cli": {"click", "rich", "uvloop"},
+    "_cli": {"click", "rich", "uvloop"},
     # YAML of other programs has tags and merges, which `_util.files` rejects.
-    "modboss": {"openpyxl", "pymodbus", "pytest", "yaml"},
+    "_tools": {"openpyxl", "yaml"},
+    "modboss": {"pymodbus", "pytest"},
     # requests depends on certifi, and every instrumentation on wrapt.
     "otel": {"certifi", "google", "grpc", "opentelemetry", "requests", "urllib3", "wrapt"},
-    "otel_context": {"opentelemetry"},
+    "_otel_context": {"opentelemetry"},
     "partisan": {"anyio", "dns"},
     "testing": {"pytest"},
     "web": {"opentelemetry"},
 }
 # These modules only import a framework once the application's own copy has been instrumented.
 FRAMEWORKS = {
-    "heliograph.otel.auto_instrumentation.request_boundaries": {"django", "flask", "werkzeug"}
+    "heliograph.otel._auto_instrumentation.request_boundaries": {"django", "flask", "werkzeug"}
 }
 
 

@@ -141,7 +141,7 @@ def test_wheel_contains_every_catalog(contents: set[str]) -> None:
 
 
 def test_wheel_contains_the_gateway_page(contents: set[str]) -> None:
-    page = PROJECT / "src" / "heliograph" / "apps" / "gateway" / "page" / "static"
+    page = PROJECT / "src" / "heliograph" / "apps" / "gateway" / "_page" / "static"
 
     assert {path.relative_to(PROJECT / "src").as_posix() for path in page.iterdir()} <= contents
 
@@ -176,7 +176,7 @@ def test_metadata_lists_every_extra(metadata: email.message.Message) -> None:
 def find_catalog_directory(*search_path: Path) -> Path:
     """Return the directory of the built-in catalogs, with `search_path` first on `sys.path`."""
     program = (
-        "import sys; sys.path[:0] = sys.argv[1:]; from heliograph.catalog.find import installed;"
+        "import sys; sys.path[:0] = sys.argv[1:]; from heliograph.catalog._find import installed;"
         "print(*(each.path for each in installed().values() if each.origin == 'heliograph'))"
     )
     paths = [Path(path) for path in run("-c", program, *search_path).split()]
@@ -198,7 +198,7 @@ def test_container_extras_support_a_gateway_with_mqtt(wheel: Path, tmp_path: Pat
     subprocess.run(install, check=True)
     file = tmp_path / "gateway.yaml"
     file.write_text("devices: {}\nmqtt: {broker: 'mqtt://127.0.0.1:9', home_assistant: true}\n")
-    check = "import heliograph.apps.gateway.mqtt.publisher, heliograph.cli as cli; cli.main()"
+    check = "import heliograph.apps.gateway._mqtt.publisher, heliograph._cli as cli; cli.main()"
     command = (python, "-I", "-c", check, "gateway", file, "--check")
     completed = subprocess.run(command, capture_output=True, text=True, check=False)
     assert (completed.returncode, "no errors" in completed.stderr) == (0, True), completed.stderr

@@ -29,8 +29,8 @@ import asyncio
 from urllib.request import Request, urlopen
 import heliograph
 from heliograph import otel, web
-from heliograph.web.page.generated_token import load_token
-from heliograph.apps.asgi_server import HttpServer
+from heliograph.web._page.generated_token import load_token
+from heliograph.apps._http.asgi_server import HttpServer
 
 async def main():
     async with HttpServer(web.asgi(page=True), "127.0.0.1", 0) as server:

@@ -20,7 +20,7 @@ from tests.support.processes import REPOSITORY
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from heliograph.catalog.model import EventSpec, Use
+    from heliograph.catalog._model import EventSpec, Use
 
 REFERENCE = Path(__file__).parents[1] / "data" / "reference"
 

@@ -7,12 +7,13 @@ import re
 
 import pytest
 
+from heliograph._cli.cluster.node import node
+from heliograph._cli.collect import _addresses
+from heliograph._cli.modbus.serving import serve
 from heliograph._util.hosts import is_loopback
-from heliograph.apps import beam, gateway
+from heliograph.apps import _beam as beam
+from heliograph.apps import gateway
 from heliograph.catalog import ConfigError
-from heliograph.cli.cluster.node import node
-from heliograph.cli.collect import _addresses
-from heliograph.cli.modbus.serving import serve
 from heliograph.modboss.virtual import VirtualServer
 from heliograph.partisan import Node
 from tests.support.processes import REPOSITORY

@@ -12,8 +12,8 @@ import pytest
 import heliograph
 from heliograph import process
 from heliograph._util import async_waiting
-from heliograph.otel.delivery import backpressure
-from heliograph.web import metrics_endpoint
+from heliograph.otel._delivery import backpressure
+from heliograph.web import _metrics_endpoint as metrics_endpoint
 
 
 def simulate_partial_import(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -50,6 +50,6 @@ def test_no_loop_is_detected_while_asyncio_is_importing(monkeypatch: pytest.Monk
 def test_target_info_is_empty_while_the_bridge_registry_is_importing(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    simulate_partial_import("heliograph.otel.process.bridge_registry", monkeypatch)
+    simulate_partial_import("heliograph.otel._process.bridge_registry", monkeypatch)
 
     assert not metrics_endpoint._target_info()

@@ -10,7 +10,7 @@ from __future__ import annotations
 from opentelemetry.instrumentation.bootstrap_gen import default_instrumentations, libraries
 
 from heliograph._util.distributions import normalize_name
-from heliograph.otel.auto_instrumentation.missing_instrumentations import LIBRARIES
+from heliograph.otel._auto_instrumentation.missing_instrumentations import LIBRARIES
 
 # Libraries that `LIBRARIES` lists under a module with another name.
 DISTRIBUTIONS = {

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from random import Random
 
 from heliograph import partisan
-from heliograph.partisan.protocol.causal import CausalConfig
+from heliograph.partisan._protocol.causal import CausalConfig
 from heliograph.poller import Poller
 from tests.support.faulty_network import Host
 

@@ -9,10 +9,10 @@ import re
 from contextlib import ExitStack, contextmanager
 from unittest.mock import patch
 
-from heliograph.partisan.local.event_reporter import EventReporter
-from heliograph.partisan.local.inbox import Inbox
-from heliograph.partisan.protocol.causal import CausalOrder
-from heliograph.partisan.protocol.effects import Undelivered
+from heliograph.partisan._local.event_reporter import EventReporter
+from heliograph.partisan._local.inbox import Inbox
+from heliograph.partisan._protocol.causal import CausalOrder
+from heliograph.partisan._protocol.effects import Undelivered
 
 _TAG = re.compile(rb"<message (\d+)>")
 

@@ -106,8 +106,8 @@ class GatewaySimulation(MisbehaviorSimulation):
     async def main(self):
         with (
             tempfile.TemporaryDirectory() as directory,
-            patch("heliograph.apps.gateway.mqtt.publisher.BrokerConnection", self.broker.connect),
-            patch("heliograph.apps.gateway.gateway.add_process_measurements"),  # uses threads
+            patch("heliograph.apps.gateway._mqtt.publisher.BrokerConnection", self.broker.connect),
+            patch("heliograph.apps.gateway._gateway.add_process_measurements"),  # uses threads
         ):
             async with await asyncio.start_server(self.device.serve, "127.0.0.1", DEVICE_PORT):
                 gateway = Gateway(load(self.write_config(Path(directory))))

@@ -158,7 +158,7 @@ def separate_machines():
         patch("time.time", read_own_clock),
         patch.object(asyncio.TimerHandle, "_run", run_unless_stalled),
         patch(
-            "heliograph.store.clock_correction._adjtimex",
+            "heliograph.store._clock_correction._adjtimex",
             lambda _: TIME_OK if is_synchronized() else TIME_ERROR,
         ),
     ):
@@ -184,7 +184,7 @@ class FailoverSimulation(MisbehaviorSimulation):
     async def main(self):
         with (
             tempfile.TemporaryDirectory() as directory,
-            patch("heliograph.apps.gateway.gateway.add_process_measurements"),  # uses threads
+            patch("heliograph.apps.gateway._gateway.add_process_measurements"),  # uses threads
             faulty_network() as self.network,
             separate_machines(),
         ):

@@ -13,7 +13,7 @@ from contextlib import closing, suppress
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from heliograph.apps.gateway.mqtt.broker_connection import Message
+from heliograph.apps.gateway._mqtt.broker_connection import Message
 
 DEVICE_PORT = 1502
 PROXY_PORT = 5020

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager
 from unittest.mock import patch
 
 from heliograph.modboss import Schema, holding_register, input_register, virtual
-from heliograph.modboss.links.frames import frames
+from heliograph.modboss._links.frames import frames
 
 TIMEOUT_S = 1.0
 
@@ -80,7 +80,7 @@ def add_stray_bytes(pattern: str) -> AbstractContextManager[object]:
         framer.encode = lambda *fields: before + encode(*fields) + after
         return framer
 
-    return patch("heliograph.modboss.virtual.server_connections.frames", create_noisy_framer)
+    return patch("heliograph.modboss.virtual._server_connections.frames", create_noisy_framer)
 
 
 class SimulatedMeter(virtual.VirtualDevice):

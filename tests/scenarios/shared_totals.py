@@ -22,8 +22,8 @@ from pathlib import Path
 
 from heliograph import execute, otel
 from heliograph.apps.collect import NumberPoint
-from heliograph.metrics.aggregate import attached
-from heliograph.otel.backends import pipeline_metrics
+from heliograph.metrics._aggregate import attached
+from heliograph.otel._backends import pipeline_metrics
 from tests.scenarios.scenario import Scenario, Step, draw_options
 from tests.support.scripted_collector import serve_otlp_http
 from tests.support.stream_consumers import (
@@ -68,7 +68,7 @@ MAX_KILL_POINT = 320
 INCREASE = "Prometheus's increase()"
 
 _context = multiprocessing.get_context("forkserver")
-_context.set_forkserver_preload([__name__, "heliograph.otel.setup"])
+_context.set_forkserver_preload([__name__, "heliograph.otel._setup"])
 
 
 def generate(rng):

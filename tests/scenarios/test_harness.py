@@ -7,9 +7,9 @@ import random
 
 import pytest
 
-from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream
-from heliograph.partisan.protocol.causal import CausalOrder
-from heliograph.partisan.protocol.membership import OrSet
+from heliograph.partisan._protocol.acknowledged_messages import OutgoingStream
+from heliograph.partisan._protocol.causal import CausalOrder
+from heliograph.partisan._protocol.membership import OrSet
 from tests.scenarios import cluster, modbus
 from tests.scenarios.scenario import Scenario, Step, minimize
 from tests.scenarios.simulation import Simulation

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from heliograph.store.store import Store
+from heliograph.store._store import Store
 
 
 @pytest.fixture(autouse=True)

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from itertools import islice
 
 from heliograph.store import Store
-from heliograph.store.settings import Signal
+from heliograph.store._settings import Signal
 
 
 def put_requests(

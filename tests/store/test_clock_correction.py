@@ -18,8 +18,8 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
 from heliograph.store import DiskBuffer, Store
-from heliograph.store import clock_correction as clock
-from heliograph.store.inspection import requests
+from heliograph.store import _clock_correction as clock
+from heliograph.store._inspection import requests
 from heliograph.testing import FrozenClock
 from tests.store.gauge_points import GAUGE_FRAME, decode_points, encode_attributes, encode_point
 from tests.store.support import deliver_requests

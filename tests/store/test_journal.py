@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 
 from heliograph.store import DiskBuffer, Store
-from heliograph.store.inspection import inspect_buffer, requests
-from heliograph.store.journal import MAX_BATCH_ITEMS, Batch, Journal, read_journals
+from heliograph.store._inspection import inspect_buffer, requests
+from heliograph.store._journal import MAX_BATCH_ITEMS, Batch, Journal, read_journals
 from tests.store.gauge_points import GAUGE_FRAME, decode_points, encode_attributes, encode_point
 from tests.store.support import deliver_requests
 from tests.support.processes import REPOSITORY
@@ -170,7 +170,8 @@ def test_journal_falls_back_to_process_memory(tmp_path: Path) -> None:
 WRITER_SCRIPT = """
     import itertools, os, sys, threading, time
     from heliograph._util.files import filesystems as _mounts
-    from heliograph.store import DiskBuffer, Store, segment_files
+    from heliograph.store import _segment_files as segment_files
+    from heliograph.store import DiskBuffer, Store
     from tests.store.gauge_points import GAUGE_FRAME, encode_attributes, encode_point
 
     segment_files.MAX_DIRTY_AGE_S = float(sys.argv[4])

@@ -14,7 +14,7 @@ import pytest
 
 from heliograph._util.otlp_requests import Frame
 from heliograph.store import DiskBuffer, Store
-from heliograph.store.journal import Journal, read_journals
+from heliograph.store._journal import Journal, read_journals
 from tests.store.support import deliver_requests, drain, put_requests
 
 FRAME = Frame(((1, b""),), 1)

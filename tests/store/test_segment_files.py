@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.store import segment_files
-from heliograph.store.segment_files import DiskFile, PageCacheFile, UnmappedFile
+from heliograph.store import _segment_files as segment_files
+from heliograph.store._segment_files import DiskFile, PageCacheFile, UnmappedFile
 
 SIZE = 256 * 1024
 

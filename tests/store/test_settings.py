@@ -11,9 +11,10 @@ from typing import Any
 
 import pytest
 
-from heliograph.store import DiskBuffer, Store, directories
-from heliograph.store.directories import staging_directory
-from heliograph.store.inspection import requests
+from heliograph.store import DiskBuffer, Store
+from heliograph.store import _directories as directories
+from heliograph.store._directories import staging_directory
+from heliograph.store._inspection import requests
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from heliograph._util.otlp_requests import Frame
-from heliograph.store import DiskBuffer, Store, clock_correction
+from heliograph.store import DiskBuffer, Store
+from heliograph.store import _clock_correction as clock_correction
 from tests.store.support import drain, put_requests
 from tests.support.processes import REPOSITORY, run_process
 

@@ -21,12 +21,15 @@ from typing import Any
 import pytest
 
 from heliograph._util.otlp_requests import Frame
-from heliograph.store import DiskBuffer, Store, Waiting, locations, retention, segment_files
-from heliograph.store import clock_correction as clock
-from heliograph.store import segment as segments
-from heliograph.store import store as stores
-from heliograph.store.inspection import inspect_buffer, requests
-from heliograph.store.locations import StoreLocations
+from heliograph.store import DiskBuffer, Store, Waiting
+from heliograph.store import _clock_correction as clock
+from heliograph.store import _locations as locations
+from heliograph.store import _retention as retention
+from heliograph.store import _segment as segments
+from heliograph.store import _segment_files as segment_files
+from heliograph.store import _store as stores
+from heliograph.store._inspection import inspect_buffer, requests
+from heliograph.store._locations import StoreLocations
 from tests.store.support import drain, put_requests
 from tests.support.processes import REPOSITORY, fork_child, run_process, wait_for_child
 from tests.support.waiting import wait_until
@@ -466,7 +469,8 @@ def test_full_disk_is_reported_and_can_be_drained(tmp_path: Path) -> None:
         """
         import os, signal, sys
         from pathlib import Path
-        from heliograph.store import DiskBuffer, Store, locations
+        from heliograph.store import _locations as locations
+        from heliograph.store import DiskBuffer, Store
         from tests.store.support import drain, put_requests
 
         disk, memory = Path(sys.argv[1]), sys.argv[2]
@@ -509,7 +513,8 @@ def test_journal_is_reopened_after_a_full_disk_recovers(tmp_path: Path) -> None:
         """
         import os, signal, sys
         from pathlib import Path
-        from heliograph.store import DiskBuffer, Store, locations
+        from heliograph.store import _locations as locations
+        from heliograph.store import DiskBuffer, Store
         from heliograph._util.otlp_requests import Frame
 
         locations._DISK_RETRY_DELAY_S = 0
@@ -545,7 +550,8 @@ def test_read_only_disk_loses_no_data(tmp_path: Path) -> None:
         """
         import subprocess, sys
         from pathlib import Path
-        from heliograph.store import DiskBuffer, Store, locations
+        from heliograph.store import _locations as locations
+        from heliograph.store import DiskBuffer, Store
         from tests.store.support import drain, put_requests
 
         def mount(how):
@@ -835,8 +841,9 @@ def test_permission_error_is_logged_once_and_recovered_from(tmp_path: Path) -> N
         """
         import logging, os, sys, threading
         from pathlib import Path
-        from heliograph.store import DiskBuffer, Store, locations
-        from heliograph.store import store as stores
+        from heliograph.store import _locations as locations
+        from heliograph.store import DiskBuffer, Store
+        from heliograph.store import _store as stores
         from tests.store.support import drain, put_requests
         from tests.support.waiting import wait_until
 

@@ -11,10 +11,10 @@ from pathlib import Path
 import pytest
 
 from heliograph.store import DiskBuffer, Store
-from heliograph.store.inspection import inspect_buffer, requests
-from heliograph.store.journal import Journal, read_journals
-from heliograph.store.segment import Segment
-from heliograph.store.segment_files import DiskFile
+from heliograph.store._inspection import inspect_buffer, requests
+from heliograph.store._journal import Journal, read_journals
+from heliograph.store._segment import Segment
+from heliograph.store._segment_files import DiskFile
 from tests.store.gauge_points import GAUGE_FRAME, decode_points, encode_attributes, encode_point
 from tests.store.support import deliver_requests
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 from functools import cache
 
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog.model import Document
+from heliograph.catalog._model import Document
 
 BAKERY_YAML = """
 catalog: bakery

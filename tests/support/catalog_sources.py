@@ -11,8 +11,8 @@ from typing import Final
 import pytest
 
 from heliograph._core import declared_catalogs
+from heliograph._tools.generators import python, standalone
 from heliograph.catalog import load, load_text
-from heliograph.catalog.outputs import python, standalone
 
 SOURCES: Final = [
     "loaded",

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from heliograph.cli.root import root
+from heliograph._cli.root import root
 from tests.support.processes import run_process
 
 SHOP_CATALOG = """

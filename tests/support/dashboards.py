@@ -6,7 +6,7 @@ import re
 from collections import defaultdict
 from typing import NamedTuple
 
-from heliograph.catalog.outputs import grafana
+from heliograph._tools.generators import grafana
 
 
 class Row(NamedTuple):

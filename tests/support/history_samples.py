@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from heliograph.web.history import Worker
-from heliograph.web.panels import display_data
+from heliograph.web._history import Worker
+from heliograph.web._panels import display_data
 
 NOW_NS = 1_800_000_000_000_000_000
 """The default timestamp of all samples."""

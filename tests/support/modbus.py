@@ -31,9 +31,9 @@ from unittest.mock import patch
 
 from heliograph.modboss import Schema, Tls, Transport
 from heliograph.modboss.virtual import InjectedFault, VirtualDevice, VirtualServer
-from heliograph.modboss.virtual.request_log import FUNCTIONS
-from heliograph.modboss.virtual.server import Over
-from heliograph.modboss.virtual.virtual_device import Admission
+from heliograph.modboss.virtual._request_log import FUNCTIONS
+from heliograph.modboss.virtual._server import Over
+from heliograph.modboss.virtual._virtual_device import Admission
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import run_in_virtual_time
 

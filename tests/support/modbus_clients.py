@@ -22,8 +22,8 @@ import pymodbus.client
 from pymodbus import FramerType
 
 from heliograph.modboss import Transport
-from heliograph.modboss.engine.attempts import run_without_loop
-from heliograph.modboss.links import pymodbus_client
+from heliograph.modboss._engine.attempts import run_without_loop
+from heliograph.modboss._links import pymodbus_client
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 PYMODBUS_CLIENTS = ("async pymodbus", "sync pymodbus")

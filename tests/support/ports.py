@@ -6,7 +6,7 @@ from __future__ import annotations
 import socket
 from contextlib import ExitStack
 
-from heliograph.apps.free_ports import reserve_ports
+from heliograph.apps._free_ports import reserve_ports
 
 _RESERVATIONS = ExitStack()
 

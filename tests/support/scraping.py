@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from heliograph.web.metrics_endpoint import show_metrics
-from heliograph.web.routes import WebRequest
+from heliograph.web._metrics_endpoint import show_metrics
+from heliograph.web._routes import WebRequest
 
 
 def scrape_text(*, openmetrics: bool = False) -> str:

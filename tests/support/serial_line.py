@@ -8,7 +8,7 @@ import selectors
 import threading
 from typing import Self
 
-from heliograph.modboss.virtual.serial_line import NullModem
+from heliograph.modboss.virtual._serial_line import NullModem
 
 
 class Line:

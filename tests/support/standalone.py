@@ -13,8 +13,8 @@ from typing import TYPE_CHECKING, Any
 
 from opentelemetry import metrics, trace
 
+from heliograph._tools.generators import standalone, standalone_runtime
 from heliograph.catalog import load_text
-from heliograph.catalog.outputs import standalone, standalone_runtime
 from tests.support.sdk_logs import logs_api
 
 if TYPE_CHECKING:

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Mapping
 from typing import Any
 
-from heliograph.modboss.sunspec.models import Group, Point, model
+from heliograph.modboss.sunspec._models import Group, Point, model
 from heliograph.modboss.virtual import VirtualDevice
 
 _NOT_IMPLEMENTED = {

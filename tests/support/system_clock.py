@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from heliograph.store import clock_correction
+from heliograph.store import _clock_correction as clock_correction
 
 DAY_S = 86_400
 UNSET_S = -time.time()

@@ -17,7 +17,7 @@ from heliograph.modboss import (
     holding_register,
 )
 from heliograph.modboss.virtual import Delay, Garbage, Refuse, Silence
-from heliograph.modboss.virtual.server import Over
+from heliograph.modboss.virtual._server import Over
 from tests.support.modbus import TRANSPORTS, scripted_server
 from tests.support.virtual_time import virtual_time
 

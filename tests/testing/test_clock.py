@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from heliograph import Telemetry
 from heliograph._core.spans import now
 from heliograph.testing import FrozenClock, capture, frozen_clock
-from heliograph.testing.clock import NEW_YEAR_2026_NS
+from heliograph.testing._clock import NEW_YEAR_2026_NS
 from tests.support.threads import run_concurrently
 
 

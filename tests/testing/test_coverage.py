@@ -9,7 +9,7 @@ from collections.abc import Collection
 import pytest
 
 from heliograph.catalog import Document, load_text
-from heliograph.testing.coverage import Coverage
+from heliograph.testing._coverage import Coverage
 
 SHOP = """\
 catalog: shop

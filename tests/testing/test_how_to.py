@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from heliograph._tools.drafts import starter
+from heliograph._tools.generators import python
 from heliograph.catalog import load_document
-from heliograph.catalog.new import starter
-from heliograph.catalog.outputs import python
 
 pytestmark = pytest.mark.telemetry_lenient(reason="emits undeclared events")
 

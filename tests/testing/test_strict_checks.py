@@ -15,8 +15,8 @@ import pytest
 from heliograph import Telemetry
 from heliograph.catalog import Catalog, load_text
 from heliograph.testing import capture
-from heliograph.testing.event_matching import matcher
-from heliograph.testing.strict_checks import MAX_FINDINGS, MAX_LISTED, Findings, RunObserver
+from heliograph.testing._event_matching import matcher
+from heliograph.testing._strict_checks import MAX_FINDINGS, MAX_LISTED, Findings, RunObserver
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 HERE = Path(__file__)

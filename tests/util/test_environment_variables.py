@@ -14,11 +14,11 @@ from heliograph import otel
 from heliograph._entry_points import create_instrumentor
 from heliograph._util.environment_variables import KNOWN_VARIABLES, find_misnamed_variables
 from heliograph._util.former_names import VARIABLES
-from heliograph.beam.distribution.cookies import find_cookie
+from heliograph.beam._distribution.cookies import find_cookie
 from heliograph.beam.errors import CookieError
 from heliograph.handlers import LogLine
-from heliograph.otel.settings.configuration import SIGNALS, Options, resolve_settings
-from heliograph.partisan.cluster_secret import load_keyring
+from heliograph.otel._settings.configuration import SIGNALS, Options, resolve_settings
+from heliograph.partisan._cluster_secret import load_keyring
 from tests.support.exporting import running_app
 from tests.support.processes import BIN, run_process
 

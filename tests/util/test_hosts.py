@@ -15,7 +15,7 @@ from heliograph._util.hosts import (
     is_loopback,
     split_address,
 )
-from heliograph.otel.delivery.http_transport import _classify_exception
+from heliograph.otel._delivery.http_transport import _classify_exception
 
 
 def verification_error(code: int) -> ssl.SSLCertVerificationError:

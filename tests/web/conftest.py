@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.web.history import History
-from heliograph.web.page import live_page
+from heliograph.web._history import History
+from heliograph.web._page import live_page
 
 
 @pytest.fixture(autouse=True)

@@ -12,8 +12,8 @@ import trio
 from fastapi import FastAPI
 
 from heliograph import web
-from heliograph.web.asgi import Application
-from heliograph.web.routes import Response, WebRequest
+from heliograph.web._asgi import Application
+from heliograph.web._routes import Response, WebRequest
 from tests.web.asgi_client import call_asgi, http_scope
 
 

@@ -8,7 +8,7 @@ import json
 import pytest
 
 from heliograph.catalog import load
-from heliograph.web.panels.catalog_entries import declared
+from heliograph.web._panels.catalog_entries import declared
 
 
 @pytest.mark.medium

@@ -15,8 +15,8 @@ from prometheus_client.parser import text_string_to_metric_families as plain
 
 import heliograph
 from heliograph import metrics, web
-from heliograph.web.metrics_endpoint import show_metrics
-from heliograph.web.routes import WebRequest
+from heliograph.web._metrics_endpoint import show_metrics
+from heliograph.web._routes import WebRequest
 from tests.support.exporting import running_app
 from tests.support.http_client import http_request
 from tests.support.processes import run_process
@@ -51,8 +51,8 @@ def test_scrape_returns_the_text_that_the_endpoint_serves() -> None:
 @pytest.mark.medium
 def test_process_without_metrics_responds_with_a_comment() -> None:
     program = (
-        "from heliograph.web.metrics_endpoint import show_metrics\n"
-        "from heliograph.web.routes import WebRequest\n"
+        "from heliograph.web._metrics_endpoint import show_metrics\n"
+        "from heliograph.web._routes import WebRequest\n"
         "print(show_metrics(WebRequest('GET', '/metrics')).body.decode())"
     )
     # Use a separate process, because other tests may have left metrics in this one.
@@ -92,8 +92,8 @@ SCRAPE_SCRIPT = """
 import sys
 import heliograph
 from heliograph import otel, web
-from heliograph.web.metrics_endpoint import show_metrics
-from heliograph.web.routes import WebRequest
+from heliograph.web._metrics_endpoint import show_metrics
+from heliograph.web._routes import WebRequest
 
 web.wsgi(page=web.Page(directory=sys.argv[3]))
 attributes = {"cloud.zones": ["a", "b"], "half": "\\udcff"}

@@ -13,7 +13,7 @@ from werkzeug.middleware.proxy_fix import ProxyFix
 from werkzeug.test import Client
 
 from heliograph import web
-from heliograph.metrics.prometheus_text import PROMETHEUS
+from heliograph.metrics._prometheus_text import PROMETHEUS
 from tests.web.asgi_client import call_asgi, http_scope
 
 

@@ -12,8 +12,8 @@ from prometheus_client.openmetrics.parser import text_string_to_metric_families
 
 from heliograph import metrics
 from heliograph.catalog import Catalog, load_text
-from heliograph.metrics.shared.worker_totals import Totals
-from heliograph.metrics.zeros import MAX_ZERO_SERIES
+from heliograph.metrics._shared.worker_totals import Totals
+from heliograph.metrics._zeros import MAX_ZERO_SERIES
 from tests.support.exporting import exporting, run_script
 from tests.support.scraping import parse_samples, scrape, scrape_text
 
@@ -288,5 +288,5 @@ def test_scrape_succeeds_after_a_module_has_replaced_a_pickled_catalog(tmp_path)
 
 
 def generate(directory, *arguments):
-    script = "from heliograph.cli import main; main()"
+    script = "from heliograph._cli import main; main()"
     return run_script(script, "catalog", "python", *arguments, cwd=directory).stdout

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Derive the declarations that a generated module doesn't list from the catalog that it embeds.
 
-This is the counterpart of `heliograph.catalog.policy.declarations_of` for plain data, because
+This is the counterpart of `heliograph.catalog._policy.declarations_of` for plain data, because
 importing a module must not import the catalog loader.
 """
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from PyInstaller.utils import hooks  # type: ignore[import-untyped]  # no types
 
-from heliograph.catalog.find import GROUP, builtin_folder, installed
+from heliograph.catalog._find import GROUP, builtin_folder, installed
 
 datas = [(str(builtin_folder()), "heliograph/catalogs")]
 datas += hooks.collect_data_files("heliograph") + hooks.copy_metadata("heliograph")

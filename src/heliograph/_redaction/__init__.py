@@ -8,5 +8,6 @@ From the narrowest to the widest, this package offers:
 *   `url_redaction.redacted_urls`, for URL attributes;
 *   `values.ValueRedactor`, for messages and the values that no catalog declares.
 
-`catalog.export_redaction` decides where these apply to the export and to the built-in handlers.
+`catalog._redaction.export_redaction` decides where these apply to the export and to the built-in
+handlers.
 """

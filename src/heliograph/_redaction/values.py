@@ -10,10 +10,10 @@ from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
+from heliograph._plain import WIDE, Limits, Plain, plain
 from heliograph._redaction import text_patterns as patterns
 from heliograph._redaction.url_redaction import REDACTED, is_secret
 from heliograph._util.lazy_patterns import lazy_pattern
-from heliograph.plain import WIDE, Limits, Plain, plain
 
 MAX_CACHED_TEXT_LENGTH: Final = 1024
 """The results for strings up to this length are cached."""

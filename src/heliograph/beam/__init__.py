@@ -17,8 +17,10 @@ from __future__ import annotations
 from heliograph._util.import_errors import Extra
 
 with Extra("beam", "heliograph.beam"):
-    from heliograph.beam.cluster_connection import through
-    from heliograph.beam.connecting import connect
+    from heliograph.beam._cluster_connection import through
+    from heliograph.beam._connecting import connect
+    from heliograph.beam._export_progress import Progress
+    from heliograph.beam._node import Node, Observation, SeenEvent
     from heliograph.beam.errors import (
         BeamError,
         CookieError,
@@ -29,8 +31,6 @@ with Extra("beam", "heliograph.beam"):
         RemoteCallError,
         UnreachableError,
     )
-    from heliograph.beam.export_progress import Progress
-    from heliograph.beam.node import Node, Observation, SeenEvent
 
 __all__ = [
     "BeamError",

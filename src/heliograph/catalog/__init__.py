@@ -10,18 +10,9 @@ A catalog is a YAML file. Once loaded, it can select events by glob pattern:
 from __future__ import annotations
 
 from heliograph._util.files.problems import FileProblem, Where
-from heliograph.catalog.catalog import Catalog
-from heliograph.catalog.errors import (
-    CatalogError,
-    ConfigError,
-    ConformanceError,
-    LocatedError,
-    PatternError,
-    UnknownCatalogError,
-    Violation,
-)
-from heliograph.catalog.find import load
-from heliograph.catalog.model import (
+from heliograph.catalog._catalog import Catalog
+from heliograph.catalog._find import load
+from heliograph.catalog._model import (
     Alert,
     Condition,
     Deprecation,
@@ -36,11 +27,20 @@ from heliograph.catalog.model import (
     SpanSpec,
     Use,
 )
+from heliograph.catalog.errors import (
+    CatalogError,
+    ConfigError,
+    ConformanceError,
+    LocatedError,
+    PatternError,
+    UnknownCatalogError,
+    Violation,
+)
 
 # Importing the file parsers would slow down startup.
-lazy from heliograph.catalog.handlers_file import Attachment, attach_from_config
-lazy from heliograph.catalog.loading.grammar import format_reference
-lazy from heliograph.catalog.loading.loader import load_document, load_text
+lazy from heliograph.catalog._handlers_file import Attachment, attach_from_config
+lazy from heliograph.catalog._loading.grammar import format_reference
+lazy from heliograph.catalog._loading.loader import load_document, load_text
 
 __all__ = [
     "Alert",

@@ -4,12 +4,12 @@
 `heliograph.partisan` and `heliograph.beam` build on this package, which is protocol-agnostic.
 """
 
-from heliograph.erlang.decode import decode, decode_next
-from heliograph.erlang.encode import encode
-from heliograph.erlang.frames import FrameReader, frame
-from heliograph.erlang.limits import Limits
-from heliograph.erlang.order import compare, order_key
-from heliograph.erlang.terms import (
+from heliograph.erlang._decode import decode, decode_next
+from heliograph.erlang._encode import encode
+from heliograph.erlang._frames import FrameReader, frame
+from heliograph.erlang._limits import Limits
+from heliograph.erlang._order import compare, order_key
+from heliograph.erlang._terms import (
     Atom,
     BitString,
     Export,

@@ -10,10 +10,10 @@ configuration, for use in handler configuration files:
 
 from __future__ import annotations
 
-from heliograph.handlers.console import Console, console_line
-from heliograph.handlers.jsonlines import JsonLines, json_line
-from heliograph.handlers.log import LogLine, log_line
-from heliograph.handlers.log_context import add_context
+from heliograph.handlers._console import Console, console_line
+from heliograph.handlers._jsonlines import JsonLines, json_line
+from heliograph.handlers._log import LogLine, log_line
+from heliograph.handlers._log_context import add_context
 
 __all__ = [
     "Console",

@@ -21,12 +21,11 @@ package does not depend on OpenTelemetry.
 
 from __future__ import annotations
 
-from heliograph.catalog.metric_defaults import DEFAULT_BUCKETS
-from heliograph.metrics.aggregate import Aggregate
-from heliograph.metrics.definitions import Condition, Definition, Scope, Tag
-from heliograph.metrics.errors import DefinitionError
-from heliograph.metrics.from_catalog import from_catalog
-from heliograph.metrics.kinds import (
+from heliograph.catalog._metric_defaults import DEFAULT_BUCKETS
+from heliograph.metrics._aggregate import Aggregate
+from heliograph.metrics._definitions import Condition, Definition, Scope, Tag
+from heliograph.metrics._from_catalog import from_catalog
+from heliograph.metrics._kinds import (
     counter,
     gauge,
     histogram,
@@ -34,13 +33,14 @@ from heliograph.metrics.kinds import (
     sum,  # noqa: A004 - the established name; callers write metrics.sum
     summary,
 )
-from heliograph.metrics.points import (
+from heliograph.metrics._points import (
     Exemplar,
     ExponentialPoint,
     HistogramPoint,
     MetricPoints,
     NumberPoint,
 )
+from heliograph.metrics.errors import DefinitionError
 
 __all__ = [
     "DEFAULT_BUCKETS",

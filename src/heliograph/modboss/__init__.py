@@ -6,11 +6,32 @@
 
 from __future__ import annotations
 
+lazy from heliograph.modboss._device import AsyncDevice, Device
+lazy from heliograph.modboss._engine.refusals import Refusal, Refusals
+lazy from heliograph.modboss._engine.retrying import DEFAULT_RETRY, RetryPolicy, is_transient
+lazy from heliograph.modboss._link import Link
+lazy from heliograph.modboss._links.client_interface import Client
+lazy from heliograph.modboss._links.unit import Unit
+lazy from heliograph.modboss._object_types import Mode, ObjectType
+lazy from heliograph.modboss._operations import aread, awrite, encode, read, write
+lazy from heliograph.modboss._polling import PollGroup, Polling, Update
+lazy from heliograph.modboss._schemas.device_values import Reading
+lazy from heliograph.modboss._schemas.impossible_values import Ignore
+lazy from heliograph.modboss._schemas.mapping import Mapping
+lazy from heliograph.modboss._schemas.schema import Schema
+lazy from heliograph.modboss._schemas.settings import Connection
+lazy from heliograph.modboss._transports import (
+    RtuOverTcp,
+    Serial,
+    Tcp,
+    Tls,
+    Transport,
+    Udp,
+    transport_from_url,
+)
+
 # The imports are lazy because every pytest run loads this package's plugin.
-lazy from heliograph.modboss.codecs.base import Metadata
-lazy from heliograph.modboss.device import AsyncDevice, Device
-lazy from heliograph.modboss.engine.refusals import Refusal, Refusals
-lazy from heliograph.modboss.engine.retrying import DEFAULT_RETRY, RetryPolicy, is_transient
+lazy from heliograph.modboss.codecs._base import Metadata
 lazy from heliograph.modboss.errors import (
     BadValueError,
     BatchTooLargeError,
@@ -61,26 +82,6 @@ lazy from heliograph.modboss.fields import (
     discrete_input,
     holding_register,
     input_register,
-)
-lazy from heliograph.modboss.link import Link
-lazy from heliograph.modboss.links.client_interface import Client
-lazy from heliograph.modboss.links.unit import Unit
-lazy from heliograph.modboss.object_types import Mode, ObjectType
-lazy from heliograph.modboss.operations import aread, awrite, encode, read, write
-lazy from heliograph.modboss.polling import PollGroup, Polling, Update
-lazy from heliograph.modboss.schemas.device_values import Reading
-lazy from heliograph.modboss.schemas.impossible_values import Ignore
-lazy from heliograph.modboss.schemas.mapping import Mapping
-lazy from heliograph.modboss.schemas.schema import Schema
-lazy from heliograph.modboss.schemas.settings import Connection
-lazy from heliograph.modboss.transports import (
-    RtuOverTcp,
-    Serial,
-    Tcp,
-    Tls,
-    Transport,
-    Udp,
-    transport_from_url,
 )
 
 __all__ = [

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 from typing import Any, Final, Literal, TypeVar, Unpack, overload
 
-from heliograph.modboss.object_types import ObjectType
-from heliograph.modboss.schemas.field import (
+from heliograph.modboss._object_types import ObjectType
+from heliograph.modboss._schemas.field import (
     Address,
     Decodes,
     DecodesWithMetadata,
@@ -15,7 +15,7 @@ from heliograph.modboss.schemas.field import (
     FieldOptions,
     Raw,
 )
-from heliograph.modboss.schemas.register_fields import RegisterFields
+from heliograph.modboss._schemas.register_fields import RegisterFields
 
 __all__ = [
     "BitFields",

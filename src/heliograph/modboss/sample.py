@@ -6,8 +6,8 @@ heliograph modbus serve --schema heliograph.modboss.sample:Boiler --set 'flow_te
 
 from __future__ import annotations
 
+from heliograph.modboss._schemas.schema import Schema
 from heliograph.modboss.fields import Field, holding_register, input_register
-from heliograph.modboss.schemas.schema import Schema
 
 
 class Boiler(Schema):

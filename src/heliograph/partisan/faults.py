@@ -39,7 +39,7 @@ from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.reading_and_writing import parse_toml, read_bytes
 from heliograph._util.files.scalar_shapes import Choice, Integer, Number, Text
 from heliograph._util.files.shapes import Key, ListOf, Record, check_values
-from heliograph.partisan.limits import as_tuple
+from heliograph.partisan._limits import as_tuple
 
 __all__ = ["Fault", "FaultKind", "Faults", "Way"]
 

@@ -13,10 +13,10 @@
 The design follows Erlang's telemetry_poller, and adds jitter, timeouts and `on_failure`.
 """
 
-from heliograph.poller.measurements import Measure, MeasurementInfo
-from heliograph.poller.runner import Poller
-from heliograph.poller.schedule import Clock, MonotonicClock, Schedule
-from heliograph.poller.session import THREAD_NAME
+from heliograph.poller._measurements import Measure, MeasurementInfo
+from heliograph.poller._runner import Poller
+from heliograph.poller._schedule import Clock, MonotonicClock, Schedule
+from heliograph.poller._session import THREAD_NAME
 
 __all__ = [
     "THREAD_NAME",

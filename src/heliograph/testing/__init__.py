@@ -7,12 +7,12 @@
     events.assert_event("shop.order.placed", measurements={"count": 1})
 
 With pytest, these are available as the fixtures `telemetry_events` and `telemetry_clock`, and
-`--telemetry-strict` validates every event against the catalogs. See `heliograph.testing.plugin`.
+`--telemetry-strict` validates every event against the catalogs. See `heliograph.testing._plugin`.
 """
 
 from __future__ import annotations
 
-from heliograph.testing.capture import Captured, CapturedSpan, capture
-from heliograph.testing.clock import FrozenClock, frozen_clock
+from heliograph.testing._capture import Captured, CapturedSpan, capture
+from heliograph.testing._clock import FrozenClock, frozen_clock
 
 __all__ = ["Captured", "CapturedSpan", "FrozenClock", "capture", "frozen_clock"]

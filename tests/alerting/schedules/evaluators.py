@@ -8,7 +8,7 @@ from collections import defaultdict
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from heliograph.catalog.units import seconds
+from heliograph.catalog._units import seconds
 from tests.support.metric_stores import STALE, run_store
 from tests.support.processes import run_process
 

@@ -13,10 +13,10 @@ from unittest.mock import patch
 import heliograph
 from heliograph import catalog
 from heliograph.metrics import Aggregate, from_catalog
-from heliograph.metrics.prometheus_text import exposition
-from heliograph.metrics.series import scheduled_runs
-from heliograph.otel.backends.bridge_monitor import BridgeMonitor
-from heliograph.otel.bridge_parts import BridgeParts
+from heliograph.metrics._prometheus_text import exposition
+from heliograph.metrics._series import scheduled_runs
+from heliograph.otel._backends.bridge_monitor import BridgeMonitor
+from heliograph.otel._bridge_parts import BridgeParts
 from tests.alerting.schedules.timelines import ERROR, JOBS, OPEN, RAISES
 from tests.support.catalog_values import load_values
 from tests.support.metric_stores import STALE

@@ -7,10 +7,10 @@ import pytest
 import yaml
 
 import heliograph
+from heliograph._tools.generators import alerts
 from heliograph.catalog import Catalog
-from heliograph.catalog.outputs import alerts
 from heliograph.metrics import Aggregate, from_catalog
-from heliograph.metrics.prometheus_text import exposition
+from heliograph.metrics._prometheus_text import exposition
 from tests.alerting.schedules.evaluators import Group, run_evaluator
 from tests.alerting.schedules.recording import build_catalog, parse_samples
 from tests.support.metric_stores import STORES

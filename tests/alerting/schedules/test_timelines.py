@@ -7,8 +7,8 @@ import pytest
 import yaml
 
 from heliograph import catalog
-from heliograph.catalog.outputs import alerts
-from heliograph.catalog.outputs.schedules import REASONS
+from heliograph._tools.generators import alerts
+from heliograph._tools.generators.schedules import REASONS
 from tests.alerting.schedules.evaluators import Group, run_evaluator
 from tests.alerting.schedules.recording import build_catalog, list_modes, record
 from tests.alerting.schedules.timelines import DAY, FAULTY, HEALTHY, MINUTE, TIMELINES

@@ -10,8 +10,8 @@ from contextlib import contextmanager
 import pytest
 import yaml
 
-from heliograph.catalog.loading.loader import load_text
-from heliograph.catalog.outputs import alerts
+from heliograph._tools.generators import alerts
+from heliograph.catalog._loading.loader import load_text
 from tests.support.metric_stores import run_store
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S

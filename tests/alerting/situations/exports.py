@@ -16,8 +16,8 @@ from unittest.mock import patch
 
 import heliograph
 from heliograph import otel
-from heliograph.otel.delivery.delivery_policy import ExportResult, ExportStatus
-from heliograph.otel.delivery.export_thread import Sender
+from heliograph.otel._delivery.delivery_policy import ExportResult, ExportStatus
+from heliograph.otel._delivery.export_thread import Sender
 from heliograph.store import Store
 from tests.alerting.simulation import END_MINUTE, FAULT_MINUTE, REPAIR_MINUTE
 from tests.alerting.situations.expectations import fault, healthy
@@ -67,7 +67,7 @@ def start_shop(world, respond, buffer):
     for replacement in (
         patch.object(Sender, "_run"),
         patch.object(Store, "_run"),
-        patch("heliograph.otel.delivery.pipeline.Poster", partial(ScriptedPoster, respond)),
+        patch("heliograph.otel._delivery.pipeline.Poster", partial(ScriptedPoster, respond)),
     ):
         world.resources.enter_context(replacement)
     telemetry = heliograph.Telemetry()

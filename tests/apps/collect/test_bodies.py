@@ -9,7 +9,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.apps.collect.bodies import BodyError, TruncatedBodyError, decompress_body, read_body
+from heliograph.apps.collect._bodies import (
+    BodyError,
+    TruncatedBodyError,
+    decompress_body,
+    read_body,
+)
 
 BOMB = gzip.compress(bytes(50 * 2**20), mtime=0)
 LIMIT = 100

@@ -26,8 +26,8 @@ from heliograph.apps.collect import (
     SummaryPoint,
     decode,
 )
-from heliograph.apps.collect.decoding import Encoding, success_response_body
-from heliograph.apps.collect.model import Signal
+from heliograph.apps.collect._decoding import Encoding, success_response_body
+from heliograph.apps.collect._model import Signal
 from tests.support.otlp_samples import TRACE_ID, logs_request, metrics_request, traces_request
 
 

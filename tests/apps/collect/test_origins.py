@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from heliograph.apps.collect import Batch, Receiver
-from heliograph.apps.collect.http_server import Origins
+from heliograph.apps.collect._http_server import Origins
 from tests.support.http_client import http_request
 
 

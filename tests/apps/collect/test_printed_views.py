@@ -23,15 +23,15 @@ from heliograph.apps.collect import (
     SummaryPoint,
     decode,
 )
-from heliograph.apps.collect.printed_views import LineBlock, MetricsTable, Viewer, json_objects
-from heliograph.apps.collect.terminal_text import (
+from heliograph.apps.collect._printed_views import LineBlock, MetricsTable, Viewer, json_objects
+from heliograph.apps.collect._terminal_text import (
     Line,
     log_line,
     metric_row,
     sanitize_for_terminal,
     trace_lines,
 )
-from heliograph.apps.collect.traces import FlushDelays, Trace
+from heliograph.apps.collect._traces import FlushDelays, Trace
 from tests.support.otlp_samples import (
     SOURCE,
     TRACE_ID,

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.apps.collect.quantiles import quantile
+from heliograph.apps.collect._quantiles import quantile
 from tests.support.otlp_samples import build_exponential_point, build_histogram_point
 
 

@@ -20,8 +20,8 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2_grpc import Me
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2_grpc import TraceServiceStub
 
 from heliograph.apps.collect import Address, Batch, BusyError, Receiver
-from heliograph.apps.collect.http_server import OtlpHttpServer
-from heliograph.apps.collect.intake import Intake
+from heliograph.apps.collect._http_server import OtlpHttpServer
+from heliograph.apps.collect._intake import Intake
 from tests.support.http_client import http_request
 from tests.support.otlp_samples import logs_request, metrics_request, traces_request
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -235,7 +235,7 @@ def test_truncated_request_does_not_count_as_lost(receiver: Receiver) -> None:
 
 
 def test_connections_are_limited(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("heliograph.apps.collect.http_server._MAX_CONNECTIONS", 1)
+    monkeypatch.setattr("heliograph.apps.collect._http_server._MAX_CONNECTIONS", 1)
     entered, release = threading.Event(), threading.Event()
 
     def block(_batch: Batch) -> None:

@@ -5,8 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.apps.collect.model import Span
-from heliograph.apps.collect.traces import FlushDelays, Trace, Traces, branches
+from heliograph.apps.collect._model import Span
+from heliograph.apps.collect._traces import FlushDelays, Trace, Traces, branches
 from tests.support.otlp_samples import TRACE_ID, build_span
 
 DELAYS = FlushDelays(quiet=1, rootless_idle_s=10, max_delay_s=30)

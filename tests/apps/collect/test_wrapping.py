@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.apps.collect.terminal_text import metric_lines, trace_lines, wrap_line
-from heliograph.apps.collect.traces import Trace
+from heliograph.apps.collect._terminal_text import metric_lines, trace_lines, wrap_line
+from heliograph.apps.collect._traces import Trace
 from tests.support.otlp_samples import TRACE_ID, build_span
 
 

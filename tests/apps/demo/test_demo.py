@@ -14,9 +14,9 @@ from typing import Any
 
 import pytest
 
+from heliograph._cli import ExitCode
+from heliograph.apps._demo import Demo
 from heliograph.apps.collect import Receiver
-from heliograph.apps.demo import Demo
-from heliograph.cli import ExitCode
 from tests.support.ports import free_port
 from tests.support.processes import clean_environment, run_process
 from tests.support.timeouts import WAIT_TIMEOUT_S

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from heliograph.apps.collect.intake import Refusal
-from heliograph.apps.demo import Demo, checks, event_counts
-from heliograph.apps.demo.observations import Failover
-from heliograph.apps.demo.scene import Scene
-from heliograph.apps.demo.terminal import render_live_view, sparkline, summary
+from heliograph.apps._demo import Demo, checks, event_counts
+from heliograph.apps._demo.observations import Failover
+from heliograph.apps._demo.scene import Scene
+from heliograph.apps._demo.terminal import render_live_view, sparkline, summary
+from heliograph.apps.collect._intake import Refusal
 
 NAMES = ("g1@a", "g2@b", "g3@c")
 

@@ -12,9 +12,9 @@ from threading import Thread
 from typing import Any
 
 from heliograph.apps.doctor import Finding
-from heliograph.apps.doctor.gateway_checks import check_gateway
+from heliograph.apps.doctor._gateway_checks import check_gateway
 from heliograph.apps.gateway import load
-from heliograph.apps.gateway.fingerprints import describe_loaded
+from heliograph.apps.gateway._cluster.fingerprints import describe_loaded
 from tests.support.ports import free_port
 from tests.support.timeouts import WAIT_TIMEOUT_S
 

@@ -20,7 +20,7 @@ import trustme
 
 from heliograph.apps.doctor import Finding
 from heliograph.partisan import Node
-from heliograph.partisan.addresses import parse_address
+from heliograph.partisan._addresses import parse_address
 from tests.apps.doctor.support import (
     diagnose,
     fake_gateway,

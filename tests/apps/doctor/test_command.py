@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
+from heliograph._cli import ExitCode
 from heliograph.apps.doctor import Finding
-from heliograph.cli import ExitCode
 from tests.apps.doctor.support import (
     boiler_at,
     diagnose,

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from heliograph.apps.doctor import Finding, examine
-from heliograph.apps.doctor.device_checks import check_devices
-from heliograph.apps.doctor.running_gateway import GatewayStatus
+from heliograph.apps.doctor._device_checks import check_devices
+from heliograph.apps.doctor._running_gateway import GatewayStatus
 from heliograph.apps.gateway import load
 from heliograph.modboss.profiles import profile
 from heliograph.modboss.virtual import Delay, Refuse, Silence, VirtualDevice, VirtualServer

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from heliograph.apps.collect import Batch, Receiver
-from heliograph.apps.doctor import export_checks
+from heliograph.apps.doctor import _export_checks as export_checks
 from heliograph.store import DiskBuffer, Store
 from tests.apps.doctor.support import (
     diagnose,

@@ -8,8 +8,9 @@ from importlib.metadata import metadata, version
 import pytest
 
 from heliograph._util.import_errors import install_hint
-from heliograph.apps.doctor import Finding, installation
-from heliograph.apps.doctor.installation import extras, versions
+from heliograph.apps.doctor import Finding
+from heliograph.apps.doctor import _installation as installation
+from heliograph.apps.doctor._installation import extras, versions
 
 
 def test_installed_dependencies_are_listed_with_their_versions() -> None:

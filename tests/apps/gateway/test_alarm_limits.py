@@ -5,10 +5,10 @@ from typing import get_args
 
 import pytest
 
-from heliograph.apps.gateway.config.alarm_limits import _WITHOUT_NUMBERS, TOLERATED_TEXTS
+from heliograph.apps.gateway._config.alarm_limits import _WITHOUT_NUMBERS, TOLERATED_TEXTS
 from heliograph.modboss import Schema
-from heliograph.modboss.codecs.codec_lookup import NAMES
-from heliograph.modboss.codecs.numbers import FloatName, IntName
+from heliograph.modboss.codecs._codec_lookup import NAMES
+from heliograph.modboss.codecs._numbers import FloatName, IntName
 
 NUMBERS = {"bcd", "bits", "boolean", "raw", "signed_int", "unsigned_int"}
 NUMBERS |= {*get_args(IntName), *get_args(FloatName)}

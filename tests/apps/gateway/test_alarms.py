@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.gateway.alarms import Alarm, Alarms
+from heliograph.apps.gateway._alarms import Alarm, Alarms
 
 
 def judge(alarms: Alarms, value: float, told_by: str = "g1@a") -> list[tuple[str, bool]]:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from heliograph.apps.gateway import DEFAULT, load
-from heliograph.apps.gateway.config_warnings import warnings
+from heliograph.apps.gateway._config_warnings import warnings
 from heliograph.modboss import Schema, holding_register
 from tests.support.gateway import run_gateway
 from tests.support.virtual_time import virtual_time

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from heliograph.apps.gateway import load
-from heliograph.apps.gateway.device_assignment import identity
+from heliograph.apps.gateway._cluster.device_assignment import identity
 from tests.support.processes import run_python
 
 SCHEMA = "schema: Meter\nholding_registers:\n"
@@ -78,7 +78,7 @@ def test_identity_is_independent_of_the_hash_seed(tmp_path):
     )
     code = (
         "from heliograph.apps.gateway import load; "
-        "from heliograph.apps.gateway.device_assignment import identity; "
+        "from heliograph.apps.gateway._cluster.device_assignment import identity; "
         "print(identity(load('gateway.yaml').devices['pump']))"
     )
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.apps.gateway.mqtt.missed_hours import MissedHours, Row, Total, backfill_rows
+from heliograph.apps.gateway._mqtt.missed_hours import MissedHours, Row, Total, backfill_rows
 from tests.apps.gateway.clock_steps import wall_clock_step
 from tests.support.ports import free_port
 from tests.support.virtual_time import virtual_time

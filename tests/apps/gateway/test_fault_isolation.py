@@ -13,12 +13,12 @@ import pytest
 from pymodbus.server import ModbusSerialServer, ModbusTcpServer
 from pymodbus.simulator import DataType, SimData, SimDevice
 
-from heliograph.apps.gateway.alarms import AlarmWatch
-from heliograph.apps.gateway.device_writer import DeviceWriter
-from heliograph.apps.gateway.devices.values import Values
-from heliograph.apps.gateway.leases import LeaseKeeper
-from heliograph.apps.gateway.mqtt.publisher import Publisher
-from heliograph.apps.gateway.serving.served_devices import ServedDevice
+from heliograph.apps.gateway._alarms import AlarmWatch
+from heliograph.apps.gateway._devices.values import Values
+from heliograph.apps.gateway._mqtt.publisher import Publisher
+from heliograph.apps.gateway._serving.served_devices import ServedDevice
+from heliograph.apps.gateway._writes.device_writer import DeviceWriter
+from heliograph.apps.gateway._writes.leases import LeaseKeeper
 from heliograph.modboss import Link, Polling
 from heliograph.testing import capture
 from tests.support.gateway import gateway_with_device, modbus_client, run_gateway
@@ -315,7 +315,7 @@ async def test_unexpected_exception_while_reloading_keeps_the_configuration(tmp_
         raise RuntimeError("unexpected")
 
     async with gateway_with_device(tmp_path, SCHEMA) as (gateway, _):
-        monkeypatch.setattr("heliograph.apps.gateway.gateway.load", fail)
+        monkeypatch.setattr("heliograph.apps.gateway._gateway.load", fail)
         gateway.reload()
         health = await gateway.wait_for_health(lambda health: health["failures"])
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.apps import beam
+from heliograph.apps import _beam as beam
 from heliograph.apps.gateway import GatewayConfig, load
 from heliograph.catalog import ConfigError
 

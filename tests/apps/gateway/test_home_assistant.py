@@ -11,11 +11,11 @@ from typing import Any
 import pytest
 
 from heliograph.apps.gateway import load
-from heliograph.apps.gateway.devices.readings import DeviceReading
-from heliograph.apps.gateway.mqtt import home_assistant
-from heliograph.apps.gateway.mqtt.discovery import Discovery
-from heliograph.apps.gateway.mqtt.latest_values import DeviceValues
-from heliograph.apps.gateway.mqtt.missed_hours import Total
+from heliograph.apps.gateway._devices.readings import DeviceReading
+from heliograph.apps.gateway._mqtt import home_assistant
+from heliograph.apps.gateway._mqtt.discovery import Discovery
+from heliograph.apps.gateway._mqtt.latest_values import DeviceValues
+from heliograph.apps.gateway._mqtt.missed_hours import Total
 from heliograph.modboss import Schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.support.gateway import run_gateway

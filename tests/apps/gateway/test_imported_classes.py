@@ -8,8 +8,8 @@ from pathlib import Path
 
 import yaml
 
+from heliograph._tools.importers.tool_detection import read_configuration
 from heliograph.modboss import Schema
-from heliograph.modboss.importing.tool_detection import read_configuration
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.support.gateway import run_gateway
 from tests.support.mqtt import Broker, Subscriber

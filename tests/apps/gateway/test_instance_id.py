@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from heliograph.apps.gateway import load
-from heliograph.apps.gateway.export_settings import settings
+from heliograph.apps.gateway._export_settings import settings
 from tests.support.gateway import run_gateway
 from tests.support.virtual_time import real_time
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.gateway.devices.log_debounce import STABLE_AFTER_S, EventLine, SilenceFilter
+from heliograph.apps.gateway._devices.log_debounce import STABLE_AFTER_S, EventLine, SilenceFilter
 from heliograph.modboss import UnreachableError
 
 OFF = UnreachableError("plc: no connection")

@@ -12,11 +12,11 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from heliograph._cli.root import root
 from heliograph.apps.gateway import GatewayConfig, load
-from heliograph.apps.gateway.config.alarm_limits import comparable_numbers
-from heliograph.apps.gateway.meter_registers import METERS, meter
+from heliograph.apps.gateway._config.alarm_limits import comparable_numbers
+from heliograph.apps.gateway._meter_registers import METERS, meter
 from heliograph.catalog import ConfigError
-from heliograph.cli.root import root
 from heliograph.modboss.profiles import profiles
 from heliograph.testing import capture
 from tests.support.gateway import gateway_with_device, gateway_with_proxy, run_gateway, serve_device

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 import heliograph
-from heliograph.apps.gateway.config.value_shapes import Hours
-from heliograph.apps.gateway.mqtt import publisher
+from heliograph.apps.gateway._config.value_shapes import Hours
+from heliograph.apps.gateway._mqtt import publisher
 from heliograph.modboss.virtual import Refuse
 from heliograph.testing import capture
 from tests.scenarios.gateway_plant import Broker as FakeBroker

@@ -60,7 +60,7 @@ async def partitioned_gateways(
 
 @pytest.fixture(autouse=True)
 def _no_periodic_reclaim(monkeypatch):
-    monkeypatch.setattr("heliograph.apps.gateway.gateway._RECLAIM_TICKS", 10**6)
+    monkeypatch.setattr("heliograph.apps.gateway._gateway._RECLAIM_TICKS", 10**6)
 
 
 @real_time
@@ -85,7 +85,7 @@ async def test_device_is_reclaimed_from_a_peer_that_stopped_during_the_partition
     with Subscriber(broker) as subscriber:
         async with partitioned_gateways(tmp_path, broker, subscriber, FaultProxy()) as peer:
             await peer.stop()
-            monkeypatch.setattr("heliograph.apps.gateway.gateway._RECLAIM_TICKS", 1)
+            monkeypatch.setattr("heliograph.apps.gateway._gateway._RECLAIM_TICKS", 1)
             await wait_until_announced_by(OWNER, subscriber)
 
             assert subscriber.payloads(f"heliograph/gateways/{OWNER}/status") == ["online"]

@@ -18,9 +18,9 @@ import pytest
 import trustme
 
 from heliograph.apps.gateway import GatewayConfig, load
-from heliograph.apps.gateway.devices.readings import DeviceReading
-from heliograph.apps.gateway.mqtt import broker_connection, publisher
-from heliograph.apps.gateway.mqtt.publisher import Publisher
+from heliograph.apps.gateway._devices.readings import DeviceReading
+from heliograph.apps.gateway._mqtt import broker_connection, publisher
+from heliograph.apps.gateway._mqtt.publisher import Publisher
 from heliograph.modboss.virtual import Delay
 from heliograph.testing import capture
 from tests.support.gateway import run_gateway, serve_device
@@ -173,9 +173,9 @@ async def test_shutdown_with_a_stalled_broker_buffers_the_unsent_readings(
 async def test_sigterm_does_not_wait_for_a_connection_attempt(tmp_path: Path) -> None:
     accepted = asyncio.Queue[asyncio.StreamWriter]()
     script = (
-        "from heliograph.apps.gateway.mqtt import broker_connection as module;"
+        "from heliograph.apps.gateway._mqtt import broker_connection as module;"
         "module._CONNECT_TIMEOUT_S = module._KEEPALIVE_S = 3600;"
-        "from heliograph.cli import main; main()"
+        "from heliograph._cli import main; main()"
     )
     server = await asyncio.start_server(
         lambda _, writer: accepted.put_nowait(writer), "127.0.0.1", 0

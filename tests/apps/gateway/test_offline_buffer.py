@@ -16,9 +16,9 @@ import pytest
 
 from heliograph._util.files.appending import lock
 from heliograph.apps.gateway import load
-from heliograph.apps.gateway.devices.readings import DeviceReading
-from heliograph.apps.gateway.mqtt import offline_buffer, publisher
-from heliograph.apps.gateway.mqtt.offline_buffer import OfflineBuffer
+from heliograph.apps.gateway._devices.readings import DeviceReading
+from heliograph.apps.gateway._mqtt import offline_buffer, publisher
+from heliograph.apps.gateway._mqtt.offline_buffer import OfflineBuffer
 from heliograph.store import DiskBuffer
 from heliograph.testing import capture
 from tests.support.mqtt import Broker, Subscriber
@@ -166,7 +166,7 @@ def test_readings_in_a_deleted_directory_count_as_dropped(tmp_path: Path) -> Non
 def test_readings_in_a_deleted_file_count_as_dropped_before_the_replay(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("heliograph.apps.gateway.mqtt.offline_buffer._MAX_FILE_READINGS", 2)
+    monkeypatch.setattr("heliograph.apps.gateway._mqtt.offline_buffer._MAX_FILE_READINGS", 2)
     missed = open_buffer(tmp_path)
     for energy in range(5):
         if energy == 4:

@@ -17,15 +17,15 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.gateway.device_assignment import owner
-from heliograph.apps.gateway.page.event_stats import EventStats, SlidingWindow
-from heliograph.apps.gateway.page.failover import carry_over_state
-from heliograph.apps.gateway.page.gateway_page import files
-from heliograph.apps.gateway.page.traffic import Traffic, to_rows
-from heliograph.apps.gateway.page.value_history import MAX_POINTS, ValueHistory
+from heliograph.apps.gateway._cluster.device_assignment import owner
+from heliograph.apps.gateway._page.event_stats import EventStats, SlidingWindow
+from heliograph.apps.gateway._page.failover import carry_over_state
+from heliograph.apps.gateway._page.gateway_page import files
+from heliograph.apps.gateway._page.traffic import Traffic, to_rows
+from heliograph.apps.gateway._page.value_history import MAX_POINTS, ValueHistory
 from heliograph.modboss.virtual import Refuse, WrongCount
 from heliograph.testing import capture
-from heliograph.web.routes import WebRequest
+from heliograph.web._routes import WebRequest
 from tests.apps.gateway.clock_steps import wall_clock_step
 from tests.apps.gateway.fleet import Fleet
 from tests.support.collectors import FakeCollector
@@ -308,7 +308,7 @@ async def test_page_includes_devices_polled_by_another_gateway(
                 lambda body: body["curves"][name]["temp"][-1] is None, "/curves"
             )
             # A gateway that hangs stops reporting, so its last report expires.
-            monkeypatch.setattr("heliograph.apps.gateway.page.device_reports.STALE_AFTER_S", 0)
+            monkeypatch.setattr("heliograph.apps.gateway._page.device_reports.STALE_AFTER_S", 0)
             state = await first.page()
             assert (state["devices"][0]["state"], state["lines"]) == ("elsewhere", [])
             monkeypatch.undo()
@@ -388,7 +388,7 @@ def test_peer_rows_are_truncated_validated_and_expire(
     for invalid in ({"requests": "many"}, {"memory": float("nan")}, {"device": 7}, {"as": []}):
         with pytest.raises(ValueError, match="invalid page row"):
             traffic.receive("g2", to_rows({**lists, "clients": [{**client, **invalid}]}))
-    monkeypatch.setattr("heliograph.apps.gateway.page.traffic.STALE_AFTER_S", 0)
+    monkeypatch.setattr("heliograph.apps.gateway._page.traffic.STALE_AFTER_S", 0)
     assert traffic.current_reports() == {}
 
 
@@ -428,7 +428,7 @@ async def test_page_reports_an_unwritable_disk_buffer(tmp_path: Path) -> None:
 async def test_broker_is_unavailable_only_while_it_hangs(
     tmp_path: Path, foreign_tool: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("heliograph.apps.gateway.mqtt.broker_connection._CONNECT_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("heliograph.apps.gateway._mqtt.broker_connection._CONNECT_TIMEOUT_S", 0.2)
     broker = Broker(foreign_tool("mosquitto", "mosquitto"), tmp_path)
 
     broker.process.send_signal(signal.SIGSTOP)

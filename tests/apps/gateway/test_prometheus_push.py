@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.apps.gateway import export_settings, load
+from heliograph.apps.gateway import _export_settings as export_settings
+from heliograph.apps.gateway import load
 from tests.support.fake_backends import FakePrometheus
 from tests.support.gateway import run_gateway, serve_device
 from tests.support.scripted_collector import serve_otlp_http

@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 from heliograph.apps.gateway import load
-from heliograph.apps.gateway.export_settings import beam_export_config
+from heliograph.apps.gateway._export_settings import beam_export_config
 from heliograph.catalog import ConfigError
 from tests.support.gateway import run_gateway, serve_device
 from tests.support.virtual_time import real_time

@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from heliograph.apps.gateway import Gateway
-from heliograph.apps.gateway.alarms import AlarmWatch
-from heliograph.apps.gateway.devices.readings import DeviceReading
+from heliograph.apps.gateway._alarms import AlarmWatch
+from heliograph.apps.gateway._devices.readings import DeviceReading
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.apps.gateway.pump_schema import Fan, Fault, Pump

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from heliograph.apps.gateway import load
-from heliograph.apps.gateway.export_settings import is_exported, settings
+from heliograph.apps.gateway._export_settings import is_exported, settings
 from tests.apps.doctor.support import diagnose, write_config
 from tests.support.gateway import gateway_with_device
 from tests.support.sdk_exporters import RecordingExporter, install_exporter

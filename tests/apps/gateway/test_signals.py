@@ -35,7 +35,7 @@ def test_signals_during_startup_and_shutdown_do_not_crash_the_gateway(
     file, log = tmp_path / "gateway.yaml", tmp_path / "log"
     file.write_text(FILE.replace("PORT", str(free_port())))
     prelude = "import sys; sys.modules['uvloop'] = None; " if loop == "asyncio" else ""
-    code = f"{prelude}import sys; from heliograph.cli import main; sys.exit(main())"
+    code = f"{prelude}import sys; from heliograph._cli import main; sys.exit(main())"
     with (
         log.open("w") as errors,
         subprocess.Popen([sys.executable, "-c", code, "gateway", file], stderr=errors) as process,

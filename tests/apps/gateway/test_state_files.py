@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from heliograph.apps.gateway import load
-from heliograph.apps.gateway.config_warnings import warnings
+from heliograph.apps.gateway._config_warnings import warnings
 from tests.apps.doctor.support import diagnose, write_config
 from tests.support.gateway import gateway_with_device
 from tests.support.virtual_time import virtual_time

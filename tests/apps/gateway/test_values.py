@@ -16,7 +16,7 @@ import pytest
 
 from heliograph.apps.collect import Batch, Receiver
 from heliograph.apps.gateway import load
-from heliograph.apps.gateway.devices import polls
+from heliograph.apps.gateway._devices import polls
 from heliograph.catalog import ConfigError
 from heliograph.modboss import Link, Schema, Tcp
 from heliograph.modboss.virtual import Delay, Refuse, Silence, VirtualDevice, VirtualServer

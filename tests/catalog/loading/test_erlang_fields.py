@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
+from heliograph._tools.checks.diff import diff
 from heliograph.catalog import CatalogError, Document, ErlangField, load_text
-from heliograph.catalog.catalog_values import serialize_catalog
-from heliograph.catalog.checks.diff import diff
+from heliograph.catalog._embedding.catalog_values import serialize_catalog
 
 
 def load_field(options: str) -> Document:

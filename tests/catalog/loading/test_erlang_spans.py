@@ -7,9 +7,9 @@ import json
 
 import pytest
 
+from heliograph._tools.checks.diff import diff
 from heliograph.catalog import CatalogError, Document, load_text
-from heliograph.catalog.catalog_values import serialize_catalog
-from heliograph.catalog.checks.diff import diff
+from heliograph.catalog._embedding.catalog_values import serialize_catalog
 
 
 def load_span(erlang: object) -> Document:

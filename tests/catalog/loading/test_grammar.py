@@ -14,7 +14,7 @@ import pytest
 from heliograph._util.files.problems import FileProblems, Where
 from heliograph._util.files.yaml_tree import parse, plain
 from heliograph.catalog import format_reference, load_text
-from heliograph.catalog.loading.grammar import CATALOG, json_schema
+from heliograph.catalog._loading.grammar import CATALOG, json_schema
 from tests.support.processes import REPOSITORY
 
 SHOP = REPOSITORY / "tests" / "data" / "catalogs" / "shop.yaml"

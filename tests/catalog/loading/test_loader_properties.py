@@ -17,7 +17,7 @@ from heliograph._util.files.scalar_shapes import Shape
 from heliograph._util.files.shapes import Either, ListOf, MapOf, Record
 from heliograph._util.files.yaml_tree import parse, plain
 from heliograph.catalog import CatalogError, load_text
-from heliograph.catalog.loading.grammar import CATALOG, json_schema
+from heliograph.catalog._loading.grammar import CATALOG, json_schema
 
 SHOP = Path(__file__).parents[2].joinpath("data", "catalogs", "shop.yaml").read_text("utf-8")
 EVERYTHING = Path(__file__).parents[2].joinpath("data", "everything.yaml").read_text("utf-8")

@@ -11,7 +11,7 @@ import pytest
 
 from heliograph import bind
 from heliograph.catalog import CatalogError, load, load_document
-from heliograph.catalog.find import load_one
+from heliograph.catalog._find import load_one
 from tests.support.exporting import exporting
 
 MAILER = """\

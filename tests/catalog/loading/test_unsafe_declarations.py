@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from heliograph._tools.checks.lint import lint
 from heliograph.catalog import load, load_document
-from heliograph.catalog.checks.lint import lint
 from tests.support.exporting import exporting
 
 MAIL = """\

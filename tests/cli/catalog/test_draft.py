@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from heliograph.catalog.loading.loader import load_document
+from heliograph.catalog._loading.loader import load_document
 from tests.support.collectors import FakeCollector
 from tests.support.processes import run_process
 

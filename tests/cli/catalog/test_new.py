@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.catalog.new.starter import render
+from heliograph._tools.drafts.starter import render
 from tests.support.cli import RunCli
 
 

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import yaml
 
-from heliograph.cli import ExitCode
+from heliograph._cli import ExitCode
 from tests.support.cli import RunCli
 
 COMMON = """

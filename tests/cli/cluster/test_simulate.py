@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.cli.cluster import simulate as module
+from heliograph._cli.cluster import simulate as module
 from tests.support.cli import RunCli
 
 SCENARIO = """

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.cli.modbus.register_arguments import load_schema
+from heliograph._cli.modbus.register_arguments import load_schema
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.support.modbus import serve_on_virtual_time
 

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.cli import ExitCode
+from heliograph._cli import ExitCode
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.virtual import (
     Close,

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 from openpyxl import Workbook
 
-from heliograph.cli import ExitCode
-from heliograph.cli.modbus import modbus
+from heliograph._cli import ExitCode
+from heliograph._cli.modbus import modbus
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.support.cli import RunCli

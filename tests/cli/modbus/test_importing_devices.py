@@ -7,8 +7,8 @@ import json
 
 import pytest
 
+from heliograph._cli import main
 from heliograph.apps.gateway import load
-from heliograph.cli import main
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.support.ports import free_port
 

@@ -13,8 +13,8 @@ from typing import Any
 
 import pytest
 
+from heliograph._cli import ExitCode
 from heliograph._util.import_errors import install_hint
-from heliograph.cli import ExitCode
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import profile
 from heliograph.modboss.virtual import (
@@ -393,7 +393,7 @@ def test_missing_extra_is_reported_in_one_line(
 ) -> None:
     (workdir / "boiler.yaml").write_text("schema: Boiler\n")
     code = (
-        f"import sys; sys.modules[{missing!r}] = None; from heliograph.cli import main; "
+        f"import sys; sys.modules[{missing!r}] = None; from heliograph._cli import main; "
         f"sys.exit(main(['modbus', *{command!r}]))"
     )
     result = subprocess.run(
@@ -409,7 +409,7 @@ def test_missing_extra_is_reported_in_one_line(
 def test_only_serial_lines_need_pymodbus() -> None:
     with VirtualServer(VirtualDevice(raw={"holding_register": {0: 7}})) as server:
         code = (
-            "import sys; sys.modules['pymodbus'] = None; from heliograph.cli import main; "
+            "import sys; sys.modules['pymodbus'] = None; from heliograph._cli import main; "
             f"sys.exit(main(['modbus', 'read', {server.url!r}, 'holding:0']))"
         )
         output = run_python("-c", code)

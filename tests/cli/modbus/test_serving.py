@@ -15,9 +15,9 @@ from typing import Any
 import pytest
 import trustme
 
-from heliograph.cli import ExitCode
-from heliograph.cli.modbus.register_arguments import load_schema
-from heliograph.cli.modbus.serving import _is_public
+from heliograph._cli import ExitCode
+from heliograph._cli.modbus.register_arguments import load_schema
+from heliograph._cli.modbus.serving import _is_public
 from heliograph.modboss import Device, DeviceBusyError, Tls, transport_from_url
 from tests.support.cli import RunCli
 from tests.support.processes import clean_environment

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.cli.exit_codes import ExitCode
+from heliograph._cli.exit_codes import ExitCode
 from heliograph.modboss.virtual import Refuse, VirtualDevice
 from heliograph.testing import capture
 from tests.support.cli import RunCli

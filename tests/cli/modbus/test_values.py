@@ -10,11 +10,11 @@ from typing import Any
 import click
 import pytest
 
-from heliograph.cli.modbus.register_arguments import parse_ranges, schema_of_addresses
-from heliograph.cli.modbus.serving import parse_fault
-from heliograph.cli.modbus.values import format_value, parse_script
-from heliograph.modboss.codecs.codec_lookup import NAMES
-from heliograph.modboss.schemas.value_parsing import parse_for_mapping, parse_value
+from heliograph._cli.modbus.register_arguments import parse_ranges, schema_of_addresses
+from heliograph._cli.modbus.serving import parse_fault
+from heliograph._cli.modbus.values import format_value, parse_script
+from heliograph.modboss._schemas.value_parsing import parse_for_mapping, parse_value
+from heliograph.modboss.codecs._codec_lookup import NAMES
 from heliograph.modboss.virtual import (
     ApplyAfter,
     Close,

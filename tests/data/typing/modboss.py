@@ -30,10 +30,10 @@ from heliograph.modboss import (
     read,
     write,
 )
-from heliograph.modboss.codecs.arrays import Array
+from heliograph.modboss.codecs._arrays import Array
 from heliograph.modboss.codecs import Codec
-from heliograph.modboss.codecs.numbers import Number
-from heliograph.modboss.codecs.strings import Utf8
+from heliograph.modboss.codecs._numbers import Number
+from heliograph.modboss.codecs._strings import Utf8
 from heliograph.modboss.codecs import array
 from heliograph.modboss.codecs import codec
 

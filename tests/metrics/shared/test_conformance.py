@@ -9,7 +9,7 @@ import pytest
 
 from heliograph import Telemetry
 from heliograph.metrics import Definition
-from heliograph.metrics.shared.workers import Workers
+from heliograph.metrics._shared.workers import Workers
 from heliograph.testing.reporters import ReporterConformance
 from tests.metrics.support import AggregateReporter
 

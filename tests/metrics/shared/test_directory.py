@@ -10,9 +10,9 @@ from pathlib import Path
 import pytest
 
 from heliograph._util.files import filesystems as _mounts
+from heliograph.metrics._shared import directory as module
+from heliograph.metrics._shared.directory import _describe_wrong_owner, open_directory
 from heliograph.metrics.errors import DirectoryError
-from heliograph.metrics.shared import directory as module
-from heliograph.metrics.shared.directory import _describe_wrong_owner, open_directory
 
 
 def test_missing_directory_is_created_with_private_permissions(tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from heliograph.metrics import Definition
-from heliograph.metrics.series.values_without_events import VALUE, scalars
+from heliograph.metrics._series.values_without_events import VALUE, scalars
 from tests.metrics.support import FakeWorker
 from tests.support.processes import fork_child, kill_child
 from tests.support.waiting import wait_until

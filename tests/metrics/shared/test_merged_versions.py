@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from heliograph import metrics
-from heliograph.metrics import tag_values
-from heliograph.metrics.definitions import Scope, Tag
-from heliograph.metrics.exponential_buckets import MAX_SCALE
-from heliograph.metrics.points import ExponentialPoint, HistogramPoint
-from heliograph.metrics.prometheus_text import exposition
+from heliograph.metrics import _tag_values as tag_values
+from heliograph.metrics._definitions import Scope, Tag
+from heliograph.metrics._exponential_buckets import MAX_SCALE
+from heliograph.metrics._points import ExponentialPoint, HistogramPoint
+from heliograph.metrics._prometheus_text import exposition
 from tests.metrics.support import ORDER_EVENT, FakeWorker
 
 

@@ -11,9 +11,9 @@ from typing import NoReturn
 
 import pytest
 
+from heliograph.metrics._shared.slot_files import Slot
+from heliograph.metrics._shared.workers import Workers
 from heliograph.metrics.errors import DirectoryError
-from heliograph.metrics.shared.slot_files import Slot
-from heliograph.metrics.shared.workers import Workers
 from tests.metrics.support import ORDER_COUNTER, FakeWorker
 
 

@@ -12,7 +12,7 @@ from typing import NoReturn
 
 import pytest
 
-from heliograph.metrics.shared.slot_files import Slot
+from heliograph.metrics._shared.slot_files import Slot
 from tests.metrics.support import ORDER_COUNTER, FakeWorker
 
 

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import Codec, array, codec
-from heliograph.modboss.codecs.arrays import Array
-from heliograph.modboss.codecs.numbers import integer
-from heliograph.modboss.codecs.strings import Utf8
+from heliograph.modboss.codecs._arrays import Array
+from heliograph.modboss.codecs._numbers import integer
+from heliograph.modboss.codecs._strings import Utf8
 
 
 def metadata_for(count: int) -> Metadata:

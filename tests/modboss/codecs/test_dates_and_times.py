@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import Codec, CodecOptionError, codec
-from heliograph.modboss.codecs.dates_and_times import Timestamp
+from heliograph.modboss.codecs._dates_and_times import Timestamp
 
 ORDERS = list(itertools.product(("big", "little"), repeat=2))
 

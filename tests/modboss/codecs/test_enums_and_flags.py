@@ -14,8 +14,8 @@ from hypothesis import strategies as st
 
 from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import Codec
-from heliograph.modboss.codecs.bits import BitField, Bits, Part
-from heliograph.modboss.codecs.enums_and_flags import Choice, Enumeration, NamedFlags
+from heliograph.modboss.codecs._bits import BitField, Bits, Part
+from heliograph.modboss.codecs._enums_and_flags import Choice, Enumeration, NamedFlags
 
 ORDERS = list(itertools.product(("big", "little"), repeat=2))
 

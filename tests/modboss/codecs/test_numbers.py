@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 
 from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import Codec, codec
-from heliograph.modboss.codecs.base import Endian, Order
-from heliograph.modboss.codecs.numbers import Bcd, FloatName, IntName, integer
+from heliograph.modboss.codecs._base import Endian, Order
+from heliograph.modboss.codecs._numbers import Bcd, FloatName, IntName, integer
 
 ENDIANS: Final[tuple[Endian, ...]] = get_args(Endian)
 ORDERS: Final = list(itertools.product(ENDIANS, ENDIANS))

@@ -9,10 +9,10 @@ import numpy
 import pytest
 
 from heliograph.modboss import CodecError, ModbossError, Schema, holding_register
-from heliograph.modboss.codecs.arrays import Array
-from heliograph.modboss.codecs.base import Metadata
-from heliograph.modboss.codecs.bits import BitField
-from heliograph.modboss.codecs.enums_and_flags import Choice, Enumeration
+from heliograph.modboss.codecs._arrays import Array
+from heliograph.modboss.codecs._base import Metadata
+from heliograph.modboss.codecs._bits import BitField
+from heliograph.modboss.codecs._enums_and_flags import Choice, Enumeration
 
 KINDS = [numpy.dtype(f"{sign}{size}").type for sign in "iu" for size in (1, 2, 4, 8)]
 INTEGER_CODECS = [f"{sign}int{bits}" for sign in ("", "u") for bits in (8, 16, 24, 32, 48, 64)]

@@ -9,9 +9,9 @@ import pytest
 
 from heliograph.modboss import ImpossibleValueError, Metadata, Schema, read
 from heliograph.modboss.codecs import Codec
-from heliograph.modboss.codecs.dates_and_times import Timestamp
-from heliograph.modboss.codecs.numbers import Bcd, SignedInt
-from heliograph.modboss.codecs.strings import Ascii
+from heliograph.modboss.codecs._dates_and_times import Timestamp
+from heliograph.modboss.codecs._numbers import Bcd, SignedInt
+from heliograph.modboss.codecs._strings import Ascii
 
 
 class Halves(Codec[float]):

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from heliograph.modboss import CodecError, CodecInputError, Metadata
 from heliograph.modboss.codecs import Codec, CodecOptionError, codec
-from heliograph.modboss.codecs.strings import Utf8
+from heliograph.modboss.codecs._strings import Utf8
 
 ORDERS = list(itertools.product(("big", "little"), repeat=2))
 

@@ -5,7 +5,7 @@ import asyncio
 
 import pytest
 
-from heliograph.modboss.engine.attempts import run_without_loop
+from heliograph.modboss._engine.attempts import run_without_loop
 
 
 def test_non_suspending_coroutine_runs_without_a_loop():

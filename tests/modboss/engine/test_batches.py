@@ -11,8 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.modboss import BatchTooLargeError, Mapping, ObjectType
-from heliograph.modboss.engine.batches import Batch, SafeAddresses, batch_of, plan
-from heliograph.modboss.object_types import OBJECT_TYPES
+from heliograph.modboss._engine.batches import Batch, SafeAddresses, batch_of, plan
+from heliograph.modboss._object_types import OBJECT_TYPES
 
 
 def make_mapping(

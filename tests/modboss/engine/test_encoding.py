@@ -14,8 +14,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from heliograph.modboss import ModbossError, Schema, encode, holding_register, write
-from heliograph.modboss.codecs.numbers import FloatName, IntName
-from heliograph.modboss.engine.encoding import build_encoder
+from heliograph.modboss._engine.encoding import build_encoder
+from heliograph.modboss.codecs._numbers import FloatName, IntName
 
 SCALINGS: list[dict[str, Any]] = [
     {},

@@ -18,7 +18,7 @@ from heliograph.modboss import (
     read,
     write,
 )
-from heliograph.modboss.engine.operation_options import check_gaps
+from heliograph.modboss._engine.operation_options import check_gaps
 from heliograph.testing import capture
 
 

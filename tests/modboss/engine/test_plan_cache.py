@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph.modboss.engine.plan_cache import MAX_PLANS, PlanCache
+from heliograph.modboss._engine.plan_cache import MAX_PLANS, PlanCache
 
 
 def test_cache_returns_plan_until_cleared() -> None:

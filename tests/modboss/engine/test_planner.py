@@ -8,9 +8,9 @@ import gc
 import pytest
 
 from heliograph.modboss import Schema, read
-from heliograph.modboss.engine.operation_options import MaxGap
-from heliograph.modboss.engine.plan_cache import MAX_PLANS
-from heliograph.modboss.engine.planner import IDENTITY_LOOKUP_THRESHOLD, planner_of
+from heliograph.modboss._engine.operation_options import MaxGap
+from heliograph.modboss._engine.plan_cache import MAX_PLANS
+from heliograph.modboss._engine.planner import IDENTITY_LOOKUP_THRESHOLD, planner_of
 
 
 def test_plans_are_cached_by_names_and_gaps() -> None:

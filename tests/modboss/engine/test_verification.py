@@ -33,7 +33,7 @@ from heliograph.modboss import (
     coil,
     holding_register,
 )
-from heliograph.modboss.engine.verification import read_back_matches
+from heliograph.modboss._engine.verification import read_back_matches
 from heliograph.modboss.virtual import (
     ApplyAfter,
     Delay,

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from pymodbus.framer import FramerRTU
 
 from heliograph.modboss import RtuOverTcp, Serial, Tcp, Transport, Udp
-from heliograph.modboss.links import function_codes as fc
+from heliograph.modboss._links import function_codes as fc
 from tests.modboss.support import stream_server
 from tests.support.modbus import tls_server_context, tls_transport
 from tests.support.pymodbus_versions import encode_frame

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import pytest
 
-from heliograph.modboss.links.connection_quirks import ConnectionQuirks
+from heliograph.modboss._links.connection_quirks import ConnectionQuirks
 
 
 class Closed(NamedTuple):

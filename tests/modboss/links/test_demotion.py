@@ -10,7 +10,7 @@ from pymodbus.client import AsyncModbusTcpClient, ModbusTcpClient
 
 from heliograph import modboss
 from heliograph.modboss import AsyncDevice, Link, Polling, ReplyTimeoutError
-from heliograph.modboss.sunspec.model_chain import BASES, walk
+from heliograph.modboss.sunspec._model_chain import BASES, walk
 from heliograph.modboss.virtual import Refuse, Silence, VirtualDevice, VirtualServer
 from heliograph.testing import capture
 from tests.support.seeds import global_random_untouched

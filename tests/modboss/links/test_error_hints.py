@@ -8,8 +8,8 @@ import asyncio
 import pytest
 
 from heliograph.modboss import LinkError, RtuOverTcp, Tcp
-from heliograph.modboss.links.frames import Mbap, Rtu, response_size
-from heliograph.modboss.links.modbus_client import ModbusClient
+from heliograph.modboss._links.frames import Mbap, Rtu, response_size
+from heliograph.modboss._links.modbus_client import ModbusClient
 
 ONE_REGISTER = b"\x03\x02\x00\x07"
 RTU_RESPONSE = Rtu(response_size).encode(1, 0, ONE_REGISTER)

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.modboss.links.frames import Frame, frames, response_size
-from heliograph.modboss.transports import Framing
+from heliograph.modboss._links.frames import Frame, frames, response_size
+from heliograph.modboss._transports import Framing
 from tests.support.pymodbus_versions import decode_frame, encode_frame
 
 NOISE = {"mbap": b"", "rtu": b"\x00\xff\x01", "ascii": b"\x00:01\xff\r\n:03"}

@@ -12,7 +12,7 @@ from contextlib import suppress
 import pytest
 
 from heliograph.modboss import Link, LinkClosedError, ReplyTimeoutError, Tcp, UnreachableError
-from heliograph.modboss.links.blocking_calls import start_blocking
+from heliograph.modboss._links.blocking_calls import start_blocking
 from heliograph.modboss.sample import Boiler
 from heliograph.modboss.virtual import Delay, VirtualDevice, VirtualServer
 from heliograph.testing import capture

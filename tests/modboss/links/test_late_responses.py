@@ -20,7 +20,7 @@ from heliograph.modboss import (
     Tcp,
     holding_register,
 )
-from heliograph.modboss.links.late_responses import LateResponses, ResponseSignature
+from heliograph.modboss._links.late_responses import LateResponses, ResponseSignature
 from tests.modboss.links.support import DROP, ROUTES, FakeBusDevice, mbap_frame
 from tests.modboss.support import stream_server
 from tests.support.virtual_time import virtual_time

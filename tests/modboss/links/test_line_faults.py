@@ -20,7 +20,7 @@ from heliograph.modboss import (
     RtuOverTcp,
     Unit,
 )
-from heliograph.modboss.links import function_codes as fc
+from heliograph.modboss._links import function_codes as fc
 from tests.modboss.links.support import DROP, FakeBusDevice, rtu_frame
 from tests.modboss.support import stream_server
 from tests.support.modbus_clients import CLIENTS, open_client

@@ -34,7 +34,7 @@ from heliograph.modboss.virtual import (
     WrongTransaction,
     WrongUnit,
 )
-from heliograph.modboss.virtual.server import Over
+from heliograph.modboss.virtual._server import Over
 from heliograph.testing import capture
 from tests.support.modbus import TRANSPORTS, FakeModbusServer, ScriptedDevice, scripted_server
 from tests.support.virtual_time import real_time, virtual_time

@@ -24,7 +24,7 @@ from heliograph.modboss import (
     Transport,
     WriteMismatchError,
 )
-from heliograph.modboss.links.modbus_client import ModbusClient
+from heliograph.modboss._links.modbus_client import ModbusClient
 from tests.modboss.links.support import Responder, mbap_frame, raw_server, rtu_frame
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import run_in_virtual_time, virtual_time

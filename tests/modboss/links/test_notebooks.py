@@ -10,7 +10,7 @@ from types import ModuleType
 import pytest
 
 from heliograph.modboss import AsyncDevice, Device, Link, Schema, holding_register
-from heliograph.modboss.links import loop_thread
+from heliograph.modboss._links import loop_thread
 from tests.support.modbus import scripted_server
 
 

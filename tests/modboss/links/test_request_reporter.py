@@ -11,7 +11,7 @@ import pytest
 
 from heliograph.modboss import AsyncDevice, Device, DeviceError, Link, Schema, holding_register
 from heliograph.modboss.virtual import Close, Delay, InjectedFault, Refuse, Silence, VirtualDevice
-from heliograph.modboss.virtual.server import Over
+from heliograph.modboss.virtual._server import Over
 from heliograph.testing import Captured, capture
 from tests.support.modbus import FakeModbusServer, scripted_server
 from tests.support.virtual_time import virtual_time

@@ -16,7 +16,7 @@ from heliograph.modboss import (
     Schema,
     transport_from_url,
 )
-from heliograph.modboss.links.restarts import Restart, RestartDetector
+from heliograph.modboss._links.restarts import Restart, RestartDetector
 from heliograph.modboss.virtual import Reset, VirtualDevice, VirtualServer
 from tests.support.shared_line import PATH_UNAVAILABLE, TARGET_FAILED, SharedLine
 from tests.support.virtual_time import real_time, virtual_time

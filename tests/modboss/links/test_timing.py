@@ -381,7 +381,7 @@ async def test_detected_connect_delay_is_kept_only_if_needed(
         delays.append(seconds)
 
     monkeypatch.setattr(
-        "heliograph.modboss.links.modbus_client.ModbusClient.wait_connected", record_delay
+        "heliograph.modboss._links.modbus_client.ModbusClient.wait_connected", record_delay
     )
     virtual = VirtualDevice(Inverter, VALUES)
     virtual.inject(Close(), calls=lost)

@@ -4,7 +4,7 @@
 import pytest
 
 from heliograph.modboss import Schema
-from heliograph.modboss.profiles.classification import classify, standard_names
+from heliograph.modboss.profiles._classification import classify, standard_names
 
 
 def mappings(**values):

@@ -10,7 +10,7 @@ import pytest
 
 from heliograph.modboss import Device
 from heliograph.modboss.profiles import format_reference, named_schema, profile, profiles
-from heliograph.modboss.profiles.vocabulary import QUANTITIES, meaning
+from heliograph.modboss.profiles._vocabulary import QUANTITIES, meaning
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer

@@ -20,7 +20,7 @@ from typing import Any, Final
 
 import heliograph.modboss
 from heliograph.modboss import Schema, SchemaError
-from heliograph.modboss.object_types import OBJECT_TYPES
+from heliograph.modboss._object_types import OBJECT_TYPES
 
 ACCEPTED_BY_ACCIDENT: Final = {
     "range.empty": "empty_range",

@@ -19,7 +19,7 @@ from heliograph.modboss import (
     input_register,
     read,
 )
-from heliograph.modboss.codecs.enums_and_flags import Choice
+from heliograph.modboss.codecs._enums_and_flags import Choice
 from heliograph.modboss.snapshot import Snapshot, dump
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.modboss.support import write_file

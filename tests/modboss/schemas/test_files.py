@@ -16,8 +16,8 @@ from hypothesis import strategies as st
 
 from heliograph._util.files.reading_and_writing import MAX_BYTES
 from heliograph.modboss import Schema, SchemaError
-from heliograph.modboss.schemas import files
-from heliograph.modboss.schemas.csv_files import COLUMNS, MAX_LINES
+from heliograph.modboss._schemas import files
+from heliograph.modboss._schemas.csv_files import COLUMNS, MAX_LINES
 from tests.modboss.support import write_file
 
 YAML = """\

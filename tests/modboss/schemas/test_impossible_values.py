@@ -22,7 +22,7 @@ from heliograph.modboss import (
     input_register,
     read,
 )
-from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
+from heliograph.modboss._schemas.impossible_values import ImpossibleValueFilter
 from heliograph.modboss.snapshot import Snapshot
 from heliograph.modboss.sunspec import SunSpec
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer, steps

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.modboss import Schema, SchemaError, input_register, read
-from heliograph.modboss.schemas.likely_mistakes import tolerate_ambiguities
+from heliograph.modboss._schemas.likely_mistakes import tolerate_ambiguities
 
 LOW_WORD_FIRST = [1500, 0]
 HIGH_WORD_FIRST = [0, 1500]

@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from heliograph.modboss import AsyncDevice, Schema, SchemaError, input_register
+from heliograph.modboss._schemas.likely_mistakes import tolerate_ambiguities
+from heliograph.modboss._schemas.schema import tolerated_ambiguities
 from heliograph.modboss.codecs import array
-from heliograph.modboss.schemas.likely_mistakes import tolerate_ambiguities
-from heliograph.modboss.schemas.schema import tolerated_ambiguities
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.modboss.support import write_file
 from tests.support.virtual_time import virtual_time

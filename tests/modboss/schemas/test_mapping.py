@@ -22,8 +22,8 @@ from heliograph.modboss import (
     ModbossError,
     Schema,
 )
-from heliograph.modboss.codecs.enums_and_flags import Choice
-from heliograph.modboss.codecs.numbers import integer
+from heliograph.modboss.codecs._enums_and_flags import Choice
+from heliograph.modboss.codecs._numbers import integer
 
 
 def mapping(**options: Any) -> Mapping:

@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 
 from heliograph.modboss import BadValueError, EncodeError, Ignore, Mapping, Schema, SchemaError
-from heliograph.modboss.schemas.impossible_values import ImpossibleValueFilter
-from heliograph.modboss.schemas.value_parsing import parse_for_mapping
+from heliograph.modboss._schemas.impossible_values import ImpossibleValueFilter
+from heliograph.modboss._schemas.value_parsing import parse_for_mapping
 
 
 def create_schema(mappings: dict[str, dict[str, Any]], **options: Any) -> type[Schema]:

@@ -10,10 +10,10 @@ from typing import Final, get_args
 
 import pytest
 
-from heliograph.modboss.codecs.codec_lookup import CODEC_OPTIONS, NAMES
-from heliograph.modboss.codecs.numbers import FloatName, IntName
-from heliograph.modboss.schemas import csv_files, files, mapping_options
-from heliograph.modboss.schemas.likely_mistakes import AMBIGUOUS
+from heliograph.modboss._schemas import csv_files, files, mapping_options
+from heliograph.modboss._schemas.likely_mistakes import AMBIGUOUS
+from heliograph.modboss.codecs._codec_lookup import CODEC_OPTIONS, NAMES
+from heliograph.modboss.codecs._numbers import FloatName, IntName
 
 ROOT: Final = Path(__file__).parents[3]
 PAGE: Final = (ROOT / "docs" / "reference" / "modbus-schemas.md").read_text(encoding="utf-8")
@@ -42,7 +42,7 @@ def test_reference_lists_all_codecs() -> None:
 
 
 def test_overloads_cover_all_codecs() -> None:
-    named = set(re.findall(r'"(\w+)"', sources("schemas/field.py", "schemas/register_fields.py")))
+    named = set(re.findall(r'"(\w+)"', sources("_schemas/field.py", "_schemas/register_fields.py")))
 
     assert set(NAMES) <= named | {*get_args(IntName), *get_args(FloatName)}
 
@@ -59,7 +59,7 @@ def test_reference_lists_all_options() -> None:
 
 
 def test_reference_lists_all_validation_errors() -> None:
-    text = sources("schemas/*.py")
+    text = sources("_schemas/*.py")
     given = set(re.findall(r"""(?:\bfault|_record_error|Fault)\(\s*(?:check, )?"(\w+)",""", text))
 
     assert named("Validation errors") == {*given, AMBIGUOUS}

@@ -18,8 +18,8 @@ from heliograph.modboss import (
     holding_register,
     input_register,
 )
-from heliograph.modboss.schemas.settings import Connection
-from heliograph.modboss.transports import Tcp, transport_from_url
+from heliograph.modboss._schemas.settings import Connection
+from heliograph.modboss._transports import Tcp, transport_from_url
 from heliograph.modboss.virtual import VirtualDevice, VirtualServer
 from tests.modboss.support import write_file
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from heliograph.modboss.sunspec.models import Group, Point, model
+from heliograph.modboss.sunspec._models import Group, Point, model
 
 _REPEAT_COUNT = 2
 

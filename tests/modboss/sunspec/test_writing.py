@@ -21,7 +21,7 @@ from heliograph.modboss import (
     UnknownNamesError,
 )
 from heliograph.modboss.sunspec import SunSpec
-from heliograph.modboss.sunspec.models import Point, model, numbers
+from heliograph.modboss.sunspec._models import Point, model, numbers
 from heliograph.modboss.virtual import VirtualServer
 from tests.modboss.sunspec.support import flatten_points, random_values
 from tests.support.sunspec import model_block, model_chain, sunspec_device

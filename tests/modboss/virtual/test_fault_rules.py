@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.modboss.object_types import ObjectType
+from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss.virtual import (
     Corrupt,
     Cut,
@@ -19,7 +19,7 @@ from heliograph.modboss.virtual import (
     WrongCount,
     WrongUnit,
 )
-from heliograph.modboss.virtual.injected_faults import FaultPlan
+from heliograph.modboss.virtual._injected_faults import FaultPlan
 
 REFUSE = (Refuse(2),)
 

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from heliograph.modboss import Schema, coil, discrete_input, holding_register, input_register
-from heliograph.modboss.transports import Serial
+from heliograph.modboss._transports import Serial
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 from tests.support.timeouts import WAIT_TIMEOUT_S
 

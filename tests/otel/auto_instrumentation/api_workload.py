@@ -373,7 +373,7 @@ def main(implementation: str, seed: str, *flags: str) -> None:
         set_up_sdk()
     else:
         from heliograph import otel
-        from heliograph.otel.backends import pipeline_metrics
+        from heliograph.otel._backends import pipeline_metrics
 
         # A newly elected worker exports immediately, concurrently with the next measurements.
         pipeline_metrics._ELECTION_INTERVAL_S = 3600.0

@@ -10,9 +10,9 @@ from typing import Any
 import pytest
 
 from heliograph.metrics import Aggregate
-from heliograph.metrics.shared.workers import Workers
-from heliograph.otel.auto_instrumentation.prometheus.ledger import ledger
-from heliograph.otel.auto_instrumentation.prometheus_metrics import PrometheusMetrics
+from heliograph.metrics._shared.workers import Workers
+from heliograph.otel._auto_instrumentation.prometheus.ledger import ledger
+from heliograph.otel._auto_instrumentation.prometheus_metrics import PrometheusMetrics
 from tests.otel.auto_instrumentation.support import ORDER_COUNTER
 
 

@@ -22,8 +22,8 @@ from opentelemetry.sdk.trace.sampling import Decision, Sampler, SamplingResult
 
 import heliograph
 from heliograph import otel
-from heliograph.otel.auto_instrumentation.log_fields import CORRELATION_FIELDS
-from heliograph.otel.recording.sdk_names import LogRecordProcessor, SeverityNumber
+from heliograph.otel._auto_instrumentation.log_fields import CORRELATION_FIELDS
+from heliograph.otel._recording.sdk_names import LogRecordProcessor, SeverityNumber
 from tests.support.bakery import bakery_catalog
 from tests.support.sdk_logs import (
     InMemoryLogRecordExporter,

@@ -9,8 +9,8 @@ import os
 import sys
 
 from heliograph import otel
-from heliograph.web.metrics_endpoint import show_metrics
-from heliograph.web.routes import WebRequest
+from heliograph.web._metrics_endpoint import show_metrics
+from heliograph.web._routes import WebRequest
 
 otel.configure("none", service_name="shop", auto_instrument=True)
 

@@ -15,7 +15,7 @@ PRELUDE = """
 import logging
 import heliograph
 from heliograph import otel
-from heliograph.otel.recording.sdk_names import LogRecordProcessor, get_logger_provider
+from heliograph.otel._recording.sdk_names import LogRecordProcessor, get_logger_provider
 from opentelemetry import trace
 from opentelemetry.sdk.trace import ReadableSpan, SpanProcessor
 
@@ -123,7 +123,7 @@ with heliograph.span("kiosk.checkout"):
 def test_only_the_items_for_which_a_processor_fails_are_withheld_and_counted(collector):
     script = """
 import contextlib
-from heliograph.otel.process.bridge_registry import registry
+from heliograph.otel._process.bridge_registry import registry
 
 class Failing(SpanProcessor):
     def on_end(self, span):
@@ -275,7 +275,7 @@ log_in_every_way("https://ann:hunter2@kiosk.example/")
 
 def test_log_processor_applies_while_the_bridge_is_replaced(collector):
     script = """
-from heliograph.otel import bridge
+from heliograph.otel import _bridge as bridge
 
 on_emit(scrub)
 bridge.wait_until_unused = lambda handlers: log_in_every_way()  # as another thread could

@@ -26,14 +26,14 @@ from opentelemetry.sdk.trace.sampling import DEFAULT_ON
 from opentelemetry.trace import Link, SpanContext, SpanKind, StatusCode
 
 from heliograph.metrics import Aggregate
-from heliograph.metrics.prometheus_text import exposition
-from heliograph.otel.auto_instrumentation import library_points
-from heliograph.otel.auto_instrumentation.providers import _LoggerProvider, _Tracers
-from heliograph.otel.auto_instrumentation.shared_instruments import Meters
-from heliograph.otel.delivery.batched_requests import encode
-from heliograph.otel.recording.ids import RandomIds
-from heliograph.otel.recording.sdk_names import LogRecord, SdkLoggerProvider
-from heliograph.otel.settings.configuration import Options, resolve_settings
+from heliograph.metrics._prometheus_text import exposition
+from heliograph.otel._auto_instrumentation import library_points
+from heliograph.otel._auto_instrumentation.providers import _LoggerProvider, _Tracers
+from heliograph.otel._auto_instrumentation.shared_instruments import Meters
+from heliograph.otel._delivery.batched_requests import encode
+from heliograph.otel._recording.ids import RandomIds
+from heliograph.otel._recording.sdk_names import LogRecord, SdkLoggerProvider
+from heliograph.otel._settings.configuration import Options, resolve_settings
 from tests.otel.suites.metric_conversion import to_metrics_data
 from tests.support.sdk_logs import SimpleLogRecordProcessor, encode_logs
 

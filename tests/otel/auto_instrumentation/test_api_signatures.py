@@ -14,12 +14,12 @@ from opentelemetry.sdk.trace.sampling import ALWAYS_ON
 
 from heliograph import EMPTY
 from heliograph.metrics import Aggregate
-from heliograph.otel.auto_instrumentation.providers import _LoggerProvider, _Tracers
-from heliograph.otel.auto_instrumentation.shared_instruments import Meters
-from heliograph.otel.recording.current_span import ProviderSpan
-from heliograph.otel.recording.ids import RandomIds
-from heliograph.otel.recording.sdk_names import Logger, LoggerProvider, LogRecord, SeverityNumber
-from heliograph.otel.settings.configuration import Options, resolve_settings
+from heliograph.otel._auto_instrumentation.providers import _LoggerProvider, _Tracers
+from heliograph.otel._auto_instrumentation.shared_instruments import Meters
+from heliograph.otel._recording.current_span import ProviderSpan
+from heliograph.otel._recording.ids import RandomIds
+from heliograph.otel._recording.sdk_names import Logger, LoggerProvider, LogRecord, SeverityNumber
+from heliograph.otel._settings.configuration import Options, resolve_settings
 
 SETTINGS: Final = resolve_settings(Options(), {})
 REMOTE: Final = trace.SpanContext(1, 2, True)

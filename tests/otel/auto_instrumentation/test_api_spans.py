@@ -39,10 +39,10 @@ from opentelemetry.trace import (
     use_span,
 )
 
-from heliograph.otel.auto_instrumentation.providers import _LoggerProvider, _Tracers
-from heliograph.otel.auto_instrumentation.shared_instruments import Meters
-from heliograph.otel.recording.ids import RandomIds
-from heliograph.otel.settings.configuration import Options, resolve_settings
+from heliograph.otel._auto_instrumentation.providers import _LoggerProvider, _Tracers
+from heliograph.otel._auto_instrumentation.shared_instruments import Meters
+from heliograph.otel._recording.ids import RandomIds
+from heliograph.otel._settings.configuration import Options, resolve_settings
 from heliograph.testing import frozen_clock
 
 REMOTE = SpanContext(1, 2, True, TraceFlags(1))
@@ -272,7 +272,7 @@ def test_provider_flush_and_shutdown_flush_the_bridge(
 ) -> None:
     # The bridge gets what the processors leave of the timeout, so no time may pass.
     monkeypatch.setattr(
-        "heliograph.otel.auto_instrumentation.providers.time", Mock(monotonic=lambda: 0.0)
+        "heliograph.otel._auto_instrumentation.providers.time", Mock(monotonic=lambda: 0.0)
     )
     settings = resolve_settings(Options(), {})
     provider: Any = {"traces": _Tracers, "logs": _LoggerProvider}.get(

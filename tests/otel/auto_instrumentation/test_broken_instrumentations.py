@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 import pytest
 
-from heliograph.apps.doctor import examination
-from heliograph.catalog.installed_catalogs import installed
-from heliograph.otel.auto_instrumentation import instrumentations, missing_instrumentations
+from heliograph.apps.doctor import _examination as examination
+from heliograph.catalog._discovery.installed_catalogs import installed
+from heliograph.otel._auto_instrumentation import instrumentations, missing_instrumentations
 from tests.otel.auto_instrumentation.stub_packages import install_instrumentation
 from tests.support.exporting import run_script
 

@@ -19,7 +19,7 @@ PRELUDE = f"""
 import logging, os, signal, sys, threading, time
 import heliograph
 from heliograph import otel
-from heliograph.otel.recording.sdk_names import LogRecordProcessor, get_logger_provider
+from heliograph.otel._recording.sdk_names import LogRecordProcessor, get_logger_provider
 from opentelemetry import trace
 from opentelemetry.sdk.trace import SpanProcessor
 

@@ -9,7 +9,7 @@ import logging
 import pytest
 
 import heliograph
-from heliograph.otel.auto_instrumentation.handler_output import HandlerOutput
+from heliograph.otel._auto_instrumentation.handler_output import HandlerOutput
 
 
 def exported_body(message, *, from_structlog=True):

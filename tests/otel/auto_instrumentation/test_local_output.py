@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from heliograph.otel.auto_instrumentation.log_fields import CORRELATION_FIELDS
+from heliograph.otel._auto_instrumentation.log_fields import CORRELATION_FIELDS
 from tests.support.exporting import run_script
 
 pytestmark = pytest.mark.thorough

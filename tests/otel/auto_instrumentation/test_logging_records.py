@@ -20,10 +20,10 @@ import structlog
 from opentelemetry.sdk.resources import Resource
 
 from heliograph.catalog import Catalog
-from heliograph.otel.auto_instrumentation.logging_records import LoggingRecords
-from heliograph.otel.logs import OwnLogging
-from heliograph.otel.recording.attributes import AttributeLimits
-from heliograph.otel.recording.bound_fields import BoundFields
+from heliograph.otel._auto_instrumentation.logging_records import LoggingRecords
+from heliograph.otel._conversion.logs import OwnLogging
+from heliograph.otel._recording.attributes import AttributeLimits
+from heliograph.otel._recording.bound_fields import BoundFields
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 

@@ -13,9 +13,9 @@ from types import ModuleType
 import pytest
 from fastapi import FastAPI
 
-from heliograph.apps.doctor import examination
-from heliograph.otel.auto_instrumentation import missing_instrumentations
-from heliograph.otel.auto_instrumentation.instrumentations import _instrument
+from heliograph.apps.doctor import _examination as examination
+from heliograph.otel._auto_instrumentation import missing_instrumentations
+from heliograph.otel._auto_instrumentation.instrumentations import _instrument
 from tests.otel.auto_instrumentation.stub_packages import (
     install_distribution,
     install_instrumentation,

@@ -17,7 +17,7 @@ from opentelemetry.trace import use_span
 
 from heliograph import web
 from heliograph.metrics import Aggregate
-from heliograph.otel.auto_instrumentation.shared_instruments import Meters
+from heliograph.otel._auto_instrumentation.shared_instruments import Meters
 
 
 async def respond(_scope: Any, _receive: Any, send: Any) -> None:

@@ -12,9 +12,9 @@ from prometheus_client import Counter, Gauge, Histogram, Summary
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.samples import Timestamp
 
-from heliograph.otel.auto_instrumentation.prometheus import internals, ledger, write_through
-from heliograph.otel.auto_instrumentation.prometheus.families import family_of
-from heliograph.otel.process import hooks
+from heliograph.otel._auto_instrumentation.prometheus import internals, ledger, write_through
+from heliograph.otel._auto_instrumentation.prometheus.families import family_of
+from heliograph.otel._process import hooks
 from tests.otel.auto_instrumentation.support import StubPrometheusCollector
 from tests.support.exporting import run_script
 from tests.support.processes import run_in_child
@@ -242,7 +242,7 @@ def test_disabled_hook_leaves_metrics_alone(register, start_prometheus_bridge, m
 def test_probe_before_the_import_loses_nothing():
     program = """
 import importlib.util, sys
-from heliograph.otel.auto_instrumentation.prometheus_metrics import PrometheusMetrics
+from heliograph.otel._auto_instrumentation.prometheus_metrics import PrometheusMetrics
 finders = list(sys.meta_path)
 PrometheusMetrics("cumulative").begin(None)
 for _ in range(2):
@@ -257,14 +257,14 @@ assert sys.meta_path == finders
 IMPORTED_LATE = """
 import sys
 from heliograph import otel
-from heliograph.otel.auto_instrumentation.prometheus_metrics import prometheus_client_texts
+from heliograph.otel._auto_instrumentation.prometheus_metrics import prometheus_client_texts
 
 finders = list(sys.meta_path)
 bridge = otel.configure(service_name="shop", auto_instrument=True)
 assert bridge.flush(60)
-assert "heliograph.otel.auto_instrumentation.prometheus" not in sys.modules
+assert "heliograph.otel._auto_instrumentation.prometheus" not in sys.modules
 assert prometheus_client_texts([], str, openmetrics=False) == ([], [])
-assert "heliograph.otel.auto_instrumentation.prometheus.families" not in sys.modules
+assert "heliograph.otel._auto_instrumentation.prometheus.families" not in sys.modules
 if "without_hook" in sys.argv:
     sys.meta_path[:] = finders
 

@@ -20,10 +20,10 @@ from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily, S
 from prometheus_client.openmetrics import parser as openmetrics
 from prometheus_client.parser import text_string_to_metric_families as plain
 
-from heliograph.metrics.points import NumberPoint
-from heliograph.otel.auto_instrumentation import prometheus_metrics
-from heliograph.otel.auto_instrumentation.prometheus import collectors, ledger
-from heliograph.otel.auto_instrumentation.prometheus.families import texts
+from heliograph.metrics._points import NumberPoint
+from heliograph.otel._auto_instrumentation import prometheus_metrics
+from heliograph.otel._auto_instrumentation.prometheus import collectors, ledger
+from heliograph.otel._auto_instrumentation.prometheus.families import texts
 from tests.otel.auto_instrumentation.support import StubPrometheusCollector
 from tests.support.processes import clean_environment, run_in_child
 from tests.support.timeouts import WAIT_TIMEOUT_S

@@ -14,10 +14,10 @@ from opentelemetry.sdk.trace import TracerProvider
 
 import heliograph
 from heliograph.apps import collect
-from heliograph.otel.auto_instrumentation import request_boundaries
-from heliograph.otel.auto_instrumentation.streamed_bodies import SyncBody
-from heliograph.otel.process import hooks
-from heliograph.otel.recording.handled_request import HandledRequest
+from heliograph.otel._auto_instrumentation import request_boundaries
+from heliograph.otel._auto_instrumentation.streamed_bodies import SyncBody
+from heliograph.otel._process import hooks
+from heliograph.otel._recording.handled_request import HandledRequest
 from tests.support.exporting import running_app
 from tests.support.timeouts import WAIT_TIMEOUT_S
 

@@ -7,7 +7,7 @@ import pytest
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
-from heliograph.otel.auto_instrumentation.request_outcomes import correct_outcome
+from heliograph.otel._auto_instrumentation.request_outcomes import correct_outcome
 from tests.support.exporting import run_script
 
 PROGRAM = """

@@ -11,7 +11,7 @@ from opentelemetry.sdk.trace import SpanProcessor, SynchronousMultiSpanProcessor
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from heliograph.otel.auto_instrumentation.scrubber_names import of_processor
+from heliograph.otel._auto_instrumentation.scrubber_names import of_processor
 from tests.support.exporting import run_script
 from tests.support.processes import BIN
 
@@ -22,8 +22,8 @@ import logging, multiprocessing, sys
 from logging.handlers import QueueHandler, QueueListener
 import heliograph
 from heliograph import otel
-from heliograph.otel.process.bridge_registry import registry
-from heliograph.otel.recording.sdk_names import LogRecordProcessor, get_logger_provider
+from heliograph.otel._process.bridge_registry import registry
+from heliograph.otel._recording.sdk_names import LogRecordProcessor, get_logger_provider
 from opentelemetry import trace
 from opentelemetry.instrumentation.logging.handler import LoggingHandler
 from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
@@ -318,7 +318,7 @@ if __name__ == "__main__":
 def test_worker_withholds_if_its_parent_does_not_list_its_scrubbers(run, collector):
     script = """
 if __name__ == "__main__":
-    from heliograph.otel.process import spawn as inheritance
+    from heliograph.otel._process import spawn as inheritance
 
     inheritance._with_scrubbers = lambda call: call  # as in 0.5.0
     configure()

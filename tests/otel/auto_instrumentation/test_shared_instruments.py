@@ -22,11 +22,11 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.trace import NonRecordingSpan, SpanContext, TraceFlags, use_span
 
 from heliograph.metrics import Aggregate
-from heliograph.metrics.definitions import Definition
-from heliograph.metrics.prometheus_text import exposition
-from heliograph.metrics.shared.workers import Workers
-from heliograph.otel.auto_instrumentation import library_points, shared_instruments
-from heliograph.otel.auto_instrumentation.shared_instruments import Meters
+from heliograph.metrics._definitions import Definition
+from heliograph.metrics._prometheus_text import exposition
+from heliograph.metrics._shared.workers import Workers
+from heliograph.otel._auto_instrumentation import library_points, shared_instruments
+from heliograph.otel._auto_instrumentation.shared_instruments import Meters
 from tests.otel.auto_instrumentation.support import ORDER_COUNTER
 from tests.otel.suites.metric_conversion import to_metrics_data
 from tests.support.processes import run_in_child

@@ -8,9 +8,9 @@ from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.resources import Resource
 
-from heliograph.otel.auto_instrumentation.shared_instruments import Meters
-from heliograph.otel.auto_instrumentation.taken_over_providers import take_over
-from heliograph.otel.recording.sdk_names import SdkLoggerProvider
+from heliograph.otel._auto_instrumentation.shared_instruments import Meters
+from heliograph.otel._auto_instrumentation.taken_over_providers import take_over
+from heliograph.otel._recording.sdk_names import SdkLoggerProvider
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import run_script
 from tests.support.processes import BIN
@@ -50,7 +50,7 @@ from opentelemetry import metrics, trace
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.trace import SpanProcessor
 from heliograph import otel
-from heliograph.otel.recording.sdk_names import LogRecordProcessor, get_logger_provider
+from heliograph.otel._recording.sdk_names import LogRecordProcessor, get_logger_provider
 
 class Spans(SpanProcessor):
     def on_end(self, span):

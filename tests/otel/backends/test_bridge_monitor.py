@@ -4,8 +4,8 @@
 import asyncio
 
 from heliograph.catalog import Catalog
-from heliograph.otel.backends.bridge_monitor import BridgeMonitor
-from heliograph.otel.bridge_parts import BridgeParts
+from heliograph.otel._backends.bridge_monitor import BridgeMonitor
+from heliograph.otel._bridge_parts import BridgeParts
 from heliograph.testing import capture
 from tests.support.virtual_time import virtual_time
 

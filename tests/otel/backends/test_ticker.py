@@ -8,7 +8,7 @@ from queue import SimpleQueue
 import pytest
 
 import heliograph
-from heliograph.otel.backends.ticker import Ticker
+from heliograph.otel._backends.ticker import Ticker
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 

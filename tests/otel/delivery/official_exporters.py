@@ -10,7 +10,7 @@ from typing import Any
 
 from heliograph import Telemetry, default
 from heliograph.catalog import load
-from heliograph.otel.settings.configuration import SIGNALS
+from heliograph.otel._settings.configuration import SIGNALS
 from tests.otel.delivery.weaver_conformance import execute_everything
 
 CATALOGS = ["modboss", "partisan"]

@@ -17,8 +17,8 @@ from opentelemetry.trace import (
     use_span,
 )
 
-from heliograph.otel.delivery.protobuf import encode_spans
-from heliograph.otel.recording.recorded_span import OwnSpan
+from heliograph.otel._delivery.protobuf import encode_spans
+from heliograph.otel._recording.recorded_span import OwnSpan
 from tests.otel.bridge_harness import BridgeHarness
 
 MAX_ATTRIBUTES = 8

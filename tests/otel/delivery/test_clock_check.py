@@ -9,7 +9,7 @@ from email.utils import formatdate
 
 import pytest
 
-from heliograph.otel.delivery import clock_check
+from heliograph.otel._delivery import clock_check
 from tests.support.collectors import FakeCollector, Rotel
 from tests.support.exporting import run_script
 

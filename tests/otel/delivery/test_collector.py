@@ -14,7 +14,7 @@ from heliograph import Error, Telemetry, default
 from heliograph.apps.collect import HistogramPoint, NumberPoint
 from heliograph.catalog import Catalog, load, load_text
 from heliograph.otel import AttributeLimits, Backoff
-from heliograph.otel.settings.configuration import Protocol, Signal
+from heliograph.otel._settings.configuration import Protocol, Signal
 from tests.otel.delivery.weaver_conformance import RegistryChecker, execute_everything
 from tests.support.bakery import BAKERY_YAML
 from tests.support.collectors import FakeCollector, Rotel

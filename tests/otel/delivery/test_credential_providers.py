@@ -12,10 +12,10 @@ import pytest
 import requests
 import trustme
 
-from heliograph.otel.delivery.delivery_policy import ExportStatus
-from heliograph.otel.delivery.transport import Poster
-from heliograph.otel.process.lazy_imports import import_lock
-from heliograph.otel.settings.configuration import Options, resolve_settings
+from heliograph.otel._delivery.delivery_policy import ExportStatus
+from heliograph.otel._delivery.transport import Poster
+from heliograph.otel._process.lazy_imports import import_lock
+from heliograph.otel._settings.configuration import Options, resolve_settings
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import exporting, unreachable_endpoint
 from tests.support.scripted_collector import Response

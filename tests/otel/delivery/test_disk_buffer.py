@@ -16,11 +16,12 @@ from google.rpc.error_details_pb2 import RetryInfo  # type: ignore[import-untype
 
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge
-from heliograph.otel.buffer_directories import with_separated_disk_buffer
-from heliograph.otel.delivery.delivery_policy import DeliveryPolicy
-from heliograph.otel.settings.configuration import Options
-from heliograph.store import DiskBuffer, Store, clock_correction
-from heliograph.store.inspection import inspect_buffer
+from heliograph.otel._buffer_directories import with_separated_disk_buffer
+from heliograph.otel._delivery.delivery_policy import DeliveryPolicy
+from heliograph.otel._settings.configuration import Options
+from heliograph.store import DiskBuffer, Store
+from heliograph.store import _clock_correction as clock_correction
+from heliograph.store._inspection import inspect_buffer
 from heliograph.testing import capture
 from tests.support.plant import (
     PLANT_YAML,

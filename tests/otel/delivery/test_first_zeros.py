@@ -106,7 +106,7 @@ def test_zero_survives_readings_that_are_buffered_during_the_collection(
 
 @posix_only
 def test_series_that_starts_while_the_directory_is_read_gets_a_zero(backend, tmp_path, monkeypatch):
-    from heliograph.metrics.shared.worker_totals import Totals
+    from heliograph.metrics._shared.worker_totals import Totals
 
     refresh_index = Totals._refresh_index
 

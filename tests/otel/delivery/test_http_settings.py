@@ -18,7 +18,7 @@ import trustme
 
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge, FlushResult
-from heliograph.otel.delivery.http_settings import find_proxy
+from heliograph.otel._delivery.http_settings import find_proxy
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import NEVER_S
 from tests.support.scripted_collector import (

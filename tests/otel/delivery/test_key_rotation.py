@@ -8,8 +8,8 @@ from functools import partial
 
 import pytest
 
-from heliograph.otel.delivery.key_rotation import is_same_recipient
-from heliograph.otel.settings.configuration import Destination
+from heliograph.otel._delivery.key_rotation import is_same_recipient
+from heliograph.otel._settings.configuration import Destination
 from tests.support.plant import PLANT_YAML, SIGNALS, accepted_numbers, emit_numbered
 from tests.support.scripted_collector import Response
 from tests.support.timeouts import WAIT_TIMEOUT_S

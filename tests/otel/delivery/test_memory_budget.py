@@ -18,12 +18,12 @@ from opentelemetry.sdk.trace import Event, ReadableSpan
 
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge
-from heliograph.otel.delivery import backpressure, export_thread, memory_budget
-from heliograph.otel.delivery.export_queues import Queue
-from heliograph.otel.delivery.item_sizes import measure_item
-from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord
-from heliograph.otel.settings import queueing
-from heliograph.otel.settings.queueing import DEFAULT_QUEUEING
+from heliograph.otel._delivery import backpressure, export_thread, memory_budget
+from heliograph.otel._delivery.export_queues import Queue
+from heliograph.otel._delivery.item_sizes import measure_item
+from heliograph.otel._recording.sdk_names import LogRecord, ReadableLogRecord
+from heliograph.otel._settings import queueing
+from heliograph.otel._settings.queueing import DEFAULT_QUEUEING
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import NEVER_S, unreachable_endpoint
 from tests.support.processes import run_in_child

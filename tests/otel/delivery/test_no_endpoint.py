@@ -10,7 +10,7 @@ import pytest
 
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
-from heliograph.store.inspection import inspect_buffer
+from heliograph.store._inspection import inspect_buffer
 from tests.support.scraping import scrape
 
 

@@ -22,8 +22,8 @@ from google.rpc.status_pb2 import Status  # type: ignore[import-untyped]  # has 
 
 from heliograph import Telemetry
 from heliograph.otel import Backoff, Bridge
-from heliograph.otel.delivery import export_reporter
-from heliograph.otel.settings.configuration import Options, resolve_settings
+from heliograph.otel._delivery import export_reporter
+from heliograph.otel._settings.configuration import Options, resolve_settings
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import NEVER_S, run_script, unreachable_endpoint
 from tests.support.ports import free_port

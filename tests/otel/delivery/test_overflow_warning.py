@@ -11,8 +11,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from heliograph.otel.delivery import export_reporter
-from heliograph.otel.delivery.export_reporter import OverflowWarning
+from heliograph.otel._delivery import export_reporter
+from heliograph.otel._delivery.export_reporter import OverflowWarning
 from heliograph.store import DiskBuffer
 from heliograph.testing import FrozenClock
 from tests.support.bakery import bakery_catalog

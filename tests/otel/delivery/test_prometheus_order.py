@@ -89,7 +89,7 @@ def test_readings_that_fill_several_requests_are_stored(
     prometheus, start_export, telemetry, tmp_path, monkeypatch
 ):
     disk_buffer = DiskBuffer(tmp_path / "spool", journal=tmp_path, batch=NEVER_S)
-    monkeypatch.setattr("heliograph.store.journal.MAX_BATCH_ITEMS", 4)
+    monkeypatch.setattr("heliograph.store._journal.MAX_BATCH_ITEMS", 4)
     bridge = start_export(prometheus, PLANT_YAML, signals=["metrics"], disk_buffer=disk_buffer)
     with bridge.store._committing:
         for second in range(1, 13):

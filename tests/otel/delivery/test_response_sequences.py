@@ -19,19 +19,19 @@ import pytest
 
 from heliograph._util.randomness import rng
 from heliograph.otel import Backoff
-from heliograph.otel.delivery import batched_requests, export_thread
-from heliograph.otel.delivery.batched_requests import Encoder, encode
-from heliograph.otel.delivery.delivery_policy import (
+from heliograph.otel._delivery import batched_requests, export_thread
+from heliograph.otel._delivery.batched_requests import Encoder, encode
+from heliograph.otel._delivery.delivery_policy import (
     REQUEST_BUDGET_BYTES,
     DeliveryPolicy,
     ExportResult,
     ExportStatus,
     RequestSource,
 )
-from heliograph.otel.delivery.disk_buffer_requests import DiskBufferRequests
-from heliograph.otel.delivery.export_queues import Queue
-from heliograph.otel.delivery.export_thread import Reports, Sender
-from heliograph.otel.settings.queueing import Queueing
+from heliograph.otel._delivery.disk_buffer_requests import DiskBufferRequests
+from heliograph.otel._delivery.export_queues import Queue
+from heliograph.otel._delivery.export_thread import Reports, Sender
+from heliograph.otel._settings.queueing import Queueing
 from heliograph.store import DiskBuffer, Store
 from tests.support.scripted_collector import REQUEST_TYPES, records_of
 
@@ -179,7 +179,7 @@ def simulation(
     simulation = Simulation(store)
     clock = SimpleNamespace(monotonic=lambda: simulation.now, perf_counter_ns=lambda: 0)
     monkeypatch.setattr(export_thread, "time", clock)
-    monkeypatch.setattr("heliograph.otel.process.deadline.time", clock)
+    monkeypatch.setattr("heliograph.otel._process.deadline.time", clock)
     monkeypatch.setattr(rng, "uniform", random.Random(0).uniform)  # the backoff's jitter
     yield simulation
     if store is not None:

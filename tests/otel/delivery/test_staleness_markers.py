@@ -13,12 +13,12 @@ from opentelemetry.sdk.resources import Resource
 
 from benchmarks.gateway.database import Database
 from heliograph import metrics, otel
-from heliograph.apps.buffer_export import rows
+from heliograph.apps._buffer_export import rows
 from heliograph.apps.collect import decode
-from heliograph.apps.page import panel_data
-from heliograph.otel.delivery.export_queues import MetricBatch
-from heliograph.otel.delivery.metric_requests import encode_metrics
-from heliograph.otel.delivery.staleness_markers import mark_ended
+from heliograph.apps.collect._page import panel_data
+from heliograph.otel._delivery.export_queues import MetricBatch
+from heliograph.otel._delivery.metric_requests import encode_metrics
+from heliograph.otel._delivery.staleness_markers import mark_ended
 from heliograph.store import DiskBuffer
 from tests.support.fake_backends import FakePrometheus
 from tests.support.http_client import http_get

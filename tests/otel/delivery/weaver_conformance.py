@@ -12,9 +12,9 @@ import yaml
 
 from heliograph import Error, Event, Ok, Telemetry
 from heliograph._core.spans import SPAN_CONTEXT
+from heliograph._tools.generators import weaver
 from heliograph.apps.collect import Log, Metric, NumberPoint, Span
-from heliograph.catalog.model import Document, EventSpec, FieldSpec, Use
-from heliograph.catalog.outputs import weaver
+from heliograph.catalog._model import Document, EventSpec, FieldSpec, Use
 
 _span_numbers = itertools.count(1)
 

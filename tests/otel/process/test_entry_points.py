@@ -102,5 +102,5 @@ def test_entry_points_import_only_the_core_and_the_standard_library(tmp_path):
     imported, _ = run(LOAD_ALL, tmp_path)
 
     assert {name.partition(".")[0] for name in imported} - sys.stdlib_module_names == {"heliograph"}
-    heavy = {"asyncio", "heliograph.catalog", "heliograph.otel", "heliograph.modboss.links"}
+    heavy = {"asyncio", "heliograph.catalog", "heliograph.otel", "heliograph.modboss._links"}
     assert not heavy.intersection(imported)

@@ -280,7 +280,7 @@ thread.join()
 def test_pid_1_keeps_exporting_after_sigterm(tmp_path: Path, receiver: ScriptedCollector) -> None:
     ignores = """
 import signal, time, types
-from heliograph.otel.process import signals
+from heliograph.otel._process import signals
 signals.os = types.SimpleNamespace(getpid=lambda: 1)  # whose signals the kernel ignores
 os.kill(os.getpid(), signal.SIGTERM)
 for number in range(10_000):
@@ -296,7 +296,7 @@ for number in range(10_000):
 HANGING = """
 import os, signal, sys, threading, time
 from heliograph import otel
-from heliograph.otel.process.bridge_registry import lifecycle_lock
+from heliograph.otel._process.bridge_registry import lifecycle_lock
 from opentelemetry import metrics, trace
 
 HELD, HOW = sys.argv[2:]

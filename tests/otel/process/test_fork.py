@@ -14,7 +14,7 @@ from contextlib import contextmanager
 import pytest
 from opentelemetry.sdk.resources import Resource
 
-from heliograph.otel.process.resource import ProcessResource
+from heliograph.otel._process.resource import ProcessResource
 from tests.support.exporting import run_script
 from tests.support.processes import clean_environment
 from tests.support.scripted_collector import Response, ScriptedCollector, serve_otlp_grpc
@@ -279,7 +279,7 @@ OUTLIVING_THREAD = """
 import os, threading, time
 import heliograph
 from heliograph import otel
-from heliograph.otel.process import exits
+from heliograph.otel._process import exits
 
 exits._THREAD_POLL_INTERVAL_S = 0.01
 otel.configure(exit_timeout=60)

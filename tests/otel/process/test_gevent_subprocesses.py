@@ -211,7 +211,7 @@ from opentelemetry.sdk.trace import TracerProvider
 
 hook = TracerProvider._handle_fork
 del TracerProvider._handle_fork
-import heliograph.otel.auto_instrumentation.providers
+import heliograph.otel._auto_instrumentation.providers
 TracerProvider._handle_fork = hook  # the SDK itself still needs it
 otel.configure(auto_instrument=True)
 trace.get_tracer("shop").start_span("order").end()

@@ -120,7 +120,7 @@ from heliograph import otel
 with otel.instrument() as bridge, heliograph.span("job.run"):
     assert bridge.flush()
     assert not bridge.health().signals
-loaded = [name for name in sys.modules if name.startswith("heliograph.otel.delivery.")]
+loaded = [name for name in sys.modules if name.startswith("heliograph.otel._delivery.")]
 assert loaded == [otel.FlushResult.__module__], loaded
 """
     run_script(script, export_to=collector)

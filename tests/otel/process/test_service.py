@@ -18,9 +18,9 @@ import pytest
 from heliograph import Telemetry, catalog
 from heliograph.events import PROCESS_MEMORY
 from heliograph.metrics import Aggregate, from_catalog
-from heliograph.metrics.shared.workers import Workers
+from heliograph.metrics._shared.workers import Workers
 from heliograph.otel import Bridge, ConfigurationError, configure
-from heliograph.otel.process.worker_reports import WorkerUpkeep
+from heliograph.otel._process.worker_reports import WorkerUpkeep
 from tests.support.processes import fork_child, kill_child, wait_for_child
 from tests.support.scripted_collector import ScriptedCollector, is_first_zero
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -33,7 +33,7 @@ Start = Callable[..., Bridge]
 @pytest.fixture
 def frequent_elections(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let workers compete for the export every 20 ms instead of every second."""
-    monkeypatch.setattr("heliograph.otel.backends.pipeline_metrics._ELECTION_INTERVAL_S", 0.02)
+    monkeypatch.setattr("heliograph.otel._backends.pipeline_metrics._ELECTION_INTERVAL_S", 0.02)
 
 
 @pytest.fixture

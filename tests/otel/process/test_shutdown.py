@@ -9,7 +9,7 @@ import threading
 
 import pytest
 
-from heliograph.otel.process import shutdown
+from heliograph.otel._process import shutdown
 from tests.support.exporting import run_script
 
 
@@ -44,7 +44,7 @@ def test_forked_child_discards_the_signal_that_its_parent_received():
     script = """
 import os, signal, threading
 from heliograph import otel
-from heliograph.otel.process import shutdown
+from heliograph.otel._process import shutdown
 
 otel.configure("none", exit_timeout=60)
 parent = os.getpid()

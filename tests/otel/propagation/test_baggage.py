@@ -84,7 +84,7 @@ def test_properties_are_forwarded_with_an_unchanged_value(propagator):
 def test_baggage_is_ignored_without_the_baggage_propagator(monkeypatch):
     from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-    from heliograph.otel.propagation.baggage import _BoundFieldsPropagator
+    from heliograph.otel._propagation.baggage import _BoundFieldsPropagator
 
     only_traces = _BoundFieldsPropagator(TraceContextTextMapPropagator())
     headers = {}

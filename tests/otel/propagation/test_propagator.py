@@ -13,7 +13,7 @@ from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapProp
 from redis import Redis
 
 import heliograph
-from heliograph.otel.propagation.propagator import OtelPropagator
+from heliograph.otel._propagation.propagator import OtelPropagator
 from tests.otel.bridge_harness import BridgeHarness
 
 PARENT = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"

@@ -12,9 +12,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.catalog.exported import TRUNCATED, span_attributes
-from heliograph.otel.recording.attributes import AttributeLimits, Extractor
-from heliograph.plain import plain
+from heliograph._plain import plain
+from heliograph.catalog._mapping.exported import TRUNCATED, span_attributes
+from heliograph.otel._recording.attributes import AttributeLimits, Extractor
 from tests.support.bakery import bakery_catalog
 
 LIMITS = AttributeLimits(text=12, items=3)

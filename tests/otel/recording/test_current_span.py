@@ -11,7 +11,7 @@ from threading import Thread
 import pytest
 from opentelemetry.context.context import Context
 
-from heliograph.otel_context import SafeContext
+from heliograph._otel_context import SafeContext
 from tests.support.exporting import run_script
 
 A, B = Context({"is": "a"}), Context({"is": "b"})

@@ -15,9 +15,9 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import Link, StatusCode
 
-from heliograph.otel.delivery.batched_requests import encode
-from heliograph.otel.recording.sdk_names import LogRecord, ReadableLogRecord
-from heliograph.otel.settings.configuration import Options, Signal, resolve_settings
+from heliograph.otel._delivery.batched_requests import encode
+from heliograph.otel._recording.sdk_names import LogRecord, ReadableLogRecord
+from heliograph.otel._settings.configuration import Options, Signal, resolve_settings
 from tests.support.scripted_collector import REQUEST_TYPES, metrics_of, records_of, spans_of
 
 HUGE_INT = 2**64 - 1

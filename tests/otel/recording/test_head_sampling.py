@@ -17,8 +17,8 @@ from opentelemetry.sdk.trace.sampling import (
     TraceIdRatioBased,
 )
 
-from heliograph.otel.metrics import sampled_span
-from heliograph.otel.recording.tail_sampling import TailSampler, TailSampling
+from heliograph.otel._conversion.metrics import sampled_span
+from heliograph.otel._recording.tail_sampling import TailSampler, TailSampling
 from tests.otel.bridge_harness import BridgeHarness
 
 BAKE = "bakery.bake"

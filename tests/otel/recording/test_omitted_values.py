@@ -7,7 +7,7 @@ import pytest
 
 from heliograph import Telemetry, bind
 from heliograph.otel import configure
-from heliograph.otel.recording.omitted_values import OmittedValues, problem_of
+from heliograph.otel._recording.omitted_values import OmittedValues, problem_of
 
 CATALOG = """
 catalog: scale

@@ -10,9 +10,9 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTrace
 from opentelemetry.sdk.trace import ReadableSpan, SpanLimits, TracerProvider
 from opentelemetry.trace import SpanKind, StatusCode, get_current_span, set_span_in_context
 
-from heliograph.otel.delivery.batched_requests import encode
-from heliograph.otel.delivery.protobuf import encode_spans
-from heliograph.otel.recording import recorded_span
+from heliograph.otel._delivery.batched_requests import encode
+from heliograph.otel._delivery.protobuf import encode_spans
+from heliograph.otel._recording import recorded_span
 from tests.otel.bridge_harness import BridgeHarness
 
 URL = "https://shop.example/orders?token=hunter2"

@@ -29,7 +29,7 @@ from opentelemetry.trace import (
 )
 
 from heliograph.otel import TailSampling
-from heliograph.otel.recording import tail_sampling
+from heliograph.otel._recording import tail_sampling
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import exporting, run_script
 from tests.support.scripted_collector import serve_otlp_http

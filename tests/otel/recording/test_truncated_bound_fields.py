@@ -9,8 +9,8 @@ import pytest
 
 from heliograph import bind
 from heliograph.catalog import Catalog
-from heliograph.catalog.exported import TRUNCATED
-from heliograph.otel.recording.bound_fields import BoundFields
+from heliograph.catalog._mapping.exported import TRUNCATED
+from heliograph.otel._recording.bound_fields import BoundFields
 from tests.support.exporting import exporting
 
 DESK = """

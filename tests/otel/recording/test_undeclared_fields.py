@@ -6,12 +6,12 @@ from __future__ import annotations
 import pytest
 
 from heliograph import Telemetry
-from heliograph.catalog.bound_redaction import current_redactor
-from heliograph.catalog.exported import TRUNCATED
-from heliograph.metrics.series.values_without_events import scalars
-from heliograph.otel.recording.attributes import AttributeLimits, merge_attributes
-from heliograph.otel.recording.extra_fields import ExtraFields
-from heliograph.otel.recording.omitted_values import OmittedValues
+from heliograph.catalog._mapping.exported import TRUNCATED
+from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.metrics._series.values_without_events import scalars
+from heliograph.otel._recording.attributes import AttributeLimits, merge_attributes
+from heliograph.otel._recording.extra_fields import ExtraFields
+from heliograph.otel._recording.omitted_values import OmittedValues
 from tests.support.exporting import exporting
 
 KEY = "sk-" + "a1" * 20

@@ -11,7 +11,7 @@ import pytest
 from heliograph import Ok
 from heliograph._core.policy import Policy, record
 from heliograph.catalog import EventSpec, load_text
-from heliograph.otel.recording.undeclared_values import (
+from heliograph.otel._recording.undeclared_values import (
     MAX_ATTRIBUTES,
     AttributeNames,
     UndeclaredValues,

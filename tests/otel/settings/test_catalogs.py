@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """An application's own catalog is exported without being named in the code.
 
-tests/otel/test_undeclared.py has what happens to events that no catalog declares; here they are
-dropped.
+tests/otel/conversion/test_undeclared.py has what happens to events that no catalog declares; here
+they are dropped.
 """
 
 from __future__ import annotations

@@ -11,8 +11,8 @@ import pytest
 from opentelemetry import propagate
 
 from heliograph import otel
+from heliograph.otel._settings.configuration import Options, Settings, resolve_settings
 from heliograph.otel.errors import ConfigurationError
-from heliograph.otel.settings.configuration import Options, Settings, resolve_settings
 
 FILE = """
 file_format: "1.0"

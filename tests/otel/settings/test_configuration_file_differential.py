@@ -7,7 +7,7 @@ import os
 
 import pytest
 
-from heliograph.otel.settings.configuration import Options, resolve_settings
+from heliograph.otel._settings.configuration import Options, resolve_settings
 
 EXPORT = """
 tracer_provider:

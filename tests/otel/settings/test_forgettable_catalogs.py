@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from heliograph import catalog, otel
-from heliograph.beam.catalogs import read
-from heliograph.catalog.find import load_installed
+from heliograph.beam._catalogs import read
+from heliograph.catalog._find import load_installed
 from tests.support.exporting import run_script
 from tests.support.processes import BIN, run_process
 

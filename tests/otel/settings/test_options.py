@@ -16,9 +16,9 @@ from heliograph.otel import (
     OpenSpanLimits,
     configure,
     instrument,
-    setup,
 )
-from heliograph.otel.settings.configuration import InstrumentOptions, Options, resolve_settings
+from heliograph.otel import _setup as setup
+from heliograph.otel._settings.configuration import InstrumentOptions, Options, resolve_settings
 from tests.support.bakery import bakery_catalog
 
 

@@ -22,7 +22,7 @@ from heliograph.otel import (
     configure,
     instrument,
 )
-from heliograph.otel.process import bridge_registry
+from heliograph.otel._process import bridge_registry
 from tests.support.bakery import bakery_catalog
 from tests.support.exporting import NEVER_S, run_script
 from tests.support.timeouts import WAIT_TIMEOUT_S

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from opentelemetry.sdk import environment_variables
 
-from heliograph.otel.settings.configuration import Options, resolve_settings
-from heliograph.otel.settings.unsupported_variables import (
+from heliograph.otel._settings.configuration import Options, resolve_settings
+from heliograph.otel._settings.unsupported_variables import (
     find_unsupported_variables,
 )
 from tests.support.bakery import bakery_catalog
@@ -79,7 +79,7 @@ def test_logging_variables_select_the_exported_level(variables, level):
 LOGGING_APP = """
 import logging
 from heliograph import otel
-from heliograph.otel.recording.sdk_names import get_logger_provider
+from heliograph.otel._recording.sdk_names import get_logger_provider
 
 logging.basicConfig(level=logging.INFO)
 bridge = otel.configure(auto_instrument=True, catalogs="heliograph")

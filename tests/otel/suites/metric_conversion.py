@@ -30,7 +30,7 @@ from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
 from heliograph.metrics import MetricPoints, Scope
-from heliograph.metrics.points import Exemplar, HistogramPoint, NumberPoint, Point, TagValue
+from heliograph.metrics._points import Exemplar, HistogramPoint, NumberPoint, Point, TagValue
 
 _TEMPORALITIES: Final = {
     "cumulative": AggregationTemporality.CUMULATIVE,

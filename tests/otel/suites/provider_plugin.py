@@ -23,16 +23,16 @@ from opentelemetry.sdk.trace.sampling import DEFAULT_ON
 from opentelemetry.test import test_base
 
 from heliograph.metrics import Aggregate
-from heliograph.otel.auto_instrumentation import shared_instruments
-from heliograph.otel.auto_instrumentation.providers import LibraryMetrics, _Tracers
-from heliograph.otel.auto_instrumentation.shared_instruments import Meters
-from heliograph.otel.delivery.otlp_messages import REQUESTS
-from heliograph.otel.delivery.protobuf import encode_spans
-from heliograph.otel.metrics import sampled_span
-from heliograph.otel.recording.ids import RandomIds
-from heliograph.otel.recording.recorded_span import OwnSpan, readable
-from heliograph.otel.recording.sdk_metrics import scoped_metrics_data
-from heliograph.otel.settings.configuration import Options, resolve_settings
+from heliograph.otel._auto_instrumentation import shared_instruments
+from heliograph.otel._auto_instrumentation.providers import LibraryMetrics, _Tracers
+from heliograph.otel._auto_instrumentation.shared_instruments import Meters
+from heliograph.otel._conversion.metrics import sampled_span
+from heliograph.otel._delivery.otlp_messages import REQUESTS
+from heliograph.otel._delivery.protobuf import encode_spans
+from heliograph.otel._recording.ids import RandomIds
+from heliograph.otel._recording.recorded_span import OwnSpan, readable
+from heliograph.otel._recording.sdk_metrics import scoped_metrics_data
+from heliograph.otel._settings.configuration import Options, resolve_settings
 
 SETTINGS: Final = resolve_settings(Options(), {})
 

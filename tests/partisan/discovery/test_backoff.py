@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph.partisan.discovery import DiscoveryConfig
-from heliograph.partisan.discovery.backoff import PollSchedule
+from heliograph.partisan.discovery._backoff import PollSchedule
 
 
 def test_delay_doubles_up_to_the_interval_and_resets_after_a_success() -> None:

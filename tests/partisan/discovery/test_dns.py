@@ -172,7 +172,7 @@ def test_kubernetes_port_may_be_a_number_or_a_name(server: FakeNameServer) -> No
 def test_kubernetes_namespace_defaults_to_that_of_the_pod(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    setting = "heliograph.partisan.discovery.kubernetes._NAMESPACE_FILE"
+    setting = "heliograph.partisan.discovery._kubernetes._NAMESPACE_FILE"
     monkeypatch.setattr(setting, tmp_path / "namespace")
     with pytest.raises(ValueError, match=r"k8s:SERVICE\.NAMESPACE:PORT"):
         KubernetesSource("orders", 7000)

@@ -23,7 +23,7 @@ import trio
 from heliograph import default
 from heliograph.catalog import Catalog, load
 from heliograph.partisan import Tls
-from heliograph.testing.strict_checks import Findings, RunObserver
+from heliograph.testing._strict_checks import Findings, RunObserver
 from tests.partisan.node.support import IssueCertificate, Main, Run
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import run_in_virtual_time

@@ -9,9 +9,9 @@ from dataclasses import replace
 from typing import Any
 
 from heliograph.partisan import HyParView, Inbox, Manager, Node
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-from heliograph.partisan.protocol.overlay.xbot import XBotConfig
-from heliograph.partisan.protocol.plumtree import PlumtreeConfig
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan._protocol.overlay.xbot import XBotConfig
+from heliograph.partisan._protocol.plumtree import PlumtreeConfig
 from heliograph.partisan.wire import NodeSpec
 from tests.support.cluster import MILLISECOND, NO_PINGS, Cluster
 

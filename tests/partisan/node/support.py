@@ -16,10 +16,10 @@ from anyio.abc import SocketStream
 
 from heliograph import Propagator
 from heliograph.partisan import Atom, Inbox, Node, Tls
-from heliograph.partisan.protocol.causal import CausalConfig
-from heliograph.partisan.transport.framing import build_frame
+from heliograph.partisan._protocol.causal import CausalConfig
+from heliograph.partisan._transport.framing import build_frame
 from heliograph.partisan.wire import encode
-from heliograph.partisan.wire.messages import Causal
+from heliograph.partisan.wire._messages import Causal
 from heliograph.poller import Poller
 from tests.support.cluster import FAST_TIMERS, MILLISECOND
 from tests.support.timeouts import WAIT_TIMEOUT_S

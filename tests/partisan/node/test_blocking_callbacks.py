@@ -9,7 +9,7 @@ from queue import SimpleQueue
 import pytest
 
 from heliograph.partisan import Change, Limits, Node
-from heliograph.partisan.services import call_thread
+from heliograph.partisan._services import call_thread
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until
 

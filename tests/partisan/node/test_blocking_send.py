@@ -20,7 +20,7 @@ from heliograph.partisan import (
     NotConnectedError,
     UnknownNodeError,
 )
-from heliograph.partisan.services.outbox import Outbox
+from heliograph.partisan._services.outbox import Outbox
 from tests.support.cluster import NO_PINGS, make_node
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import wait_until

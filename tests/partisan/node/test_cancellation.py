@@ -22,7 +22,7 @@ from heliograph.partisan import (
     NoReplyError,
     NotConnectedError,
 )
-from heliograph.partisan.services import cancellations
+from heliograph.partisan._services import cancellations
 from tests.support.cluster import FAST_TIMERS, cluster, make_node
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import virtual_time

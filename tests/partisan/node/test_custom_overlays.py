@@ -7,7 +7,8 @@ import anyio
 import pytest
 
 from heliograph.partisan import CustomOverlay
-from heliograph.partisan.protocol.overlay.interface import (
+from heliograph.partisan._protocol.overlay.star import Static
+from heliograph.partisan.overlay import (
     Connect,
     Custom,
     Join,
@@ -15,7 +16,6 @@ from heliograph.partisan.protocol.overlay.interface import (
     Received,
     Send,
 )
-from heliograph.partisan.protocol.overlay.star import Static
 from heliograph.partisan.wire import Atom, NodeSpec
 from tests.support.cluster import Cluster
 from tests.support.virtual_time import virtual_time

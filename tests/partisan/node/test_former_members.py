@@ -10,12 +10,12 @@ import anyio
 import pytest
 
 from heliograph.partisan import ProtocolConfig, StateError
-from heliograph.partisan.protocol.membership import MAX_ENTRIES, MembershipState, OrSet
-from heliograph.partisan.transport import membership_frames
-from heliograph.partisan.transport.framing import build_frame
-from heliograph.partisan.transport.statefile import StateFile
+from heliograph.partisan._protocol.membership import MAX_ENTRIES, MembershipState, OrSet
+from heliograph.partisan._transport import membership_frames
+from heliograph.partisan._transport.framing import build_frame
+from heliograph.partisan._transport.statefile import StateFile
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term, encode
-from heliograph.partisan.wire.messages import UNDEFINED, Gossip, State
+from heliograph.partisan.wire._messages import UNDEFINED, Gossip, State
 from heliograph.testing import capture
 from tests.support.cluster import FAST_TIMERS, Cluster, make_node, wait_until_connected
 from tests.support.virtual_time import virtual_time

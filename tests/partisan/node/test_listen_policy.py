@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from heliograph.partisan import Admission, JoinError, ListenError, Node, Tls
-from heliograph.partisan.listen_policy import check_listen_address
+from heliograph.partisan._listen_policy import check_listen_address
 from tests.partisan.node.support import Run
 from tests.support.cluster import make_node
 from tests.support.ports import free_port

@@ -8,14 +8,14 @@ from functools import partial
 
 import pytest
 
-from heliograph.erlang.limits import Limits
+from heliograph.erlang._limits import Limits
+from heliograph.partisan._protocol import NodeCore, ProtocolConfig
+from heliograph.partisan._protocol.membership import MembershipState, OrSet
+from heliograph.partisan._transport import membership_frames
+from heliograph.partisan._transport.membership_frames import FRAMES, membership
 from heliograph.partisan.errors import StateError
-from heliograph.partisan.protocol import NodeCore, ProtocolConfig
-from heliograph.partisan.protocol.membership import MembershipState, OrSet
-from heliograph.partisan.transport import membership_frames
-from heliograph.partisan.transport.membership_frames import FRAMES, membership
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, decode, encode
-from heliograph.partisan.wire.messages import UNDEFINED, Gossip, State, parse
+from heliograph.partisan.wire._messages import UNDEFINED, Gossip, State, parse
 
 ACTOR = b"a" * 20
 

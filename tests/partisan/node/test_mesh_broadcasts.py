@@ -7,9 +7,9 @@ from collections import Counter
 import pytest
 
 from heliograph.partisan import HyParView, PlumtreeConfig, ProtocolConfig
+from heliograph.partisan._protocol.plumtree import Plumtree
 from heliograph.partisan.faults import Fault, Faults
-from heliograph.partisan.protocol.plumtree import Plumtree
-from heliograph.partisan.wire.messages import Broadcast, IHave
+from heliograph.partisan.wire._messages import Broadcast, IHave
 from tests.support.cluster import Cluster, cluster
 from tests.support.virtual_time import virtual_time
 

@@ -9,8 +9,8 @@ from dataclasses import replace
 import pytest
 
 from heliograph.partisan import CausalConfig, Channel
+from heliograph.partisan._transport import routes
 from heliograph.partisan.faults import Fault, Faults
-from heliograph.partisan.transport import routes
 from tests.partisan.node.support import receive_exactly
 from tests.support.cluster import NO_PINGS, Cluster, cluster
 from tests.support.virtual_time import virtual_time

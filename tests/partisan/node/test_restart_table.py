@@ -11,7 +11,14 @@ import anyio
 import pytest
 
 from heliograph.partisan import Channel
-from heliograph.partisan.managers import ClientServer, FullMesh, HyParView, ScampV1, ScampV2, Static
+from heliograph.partisan._managers import (
+    ClientServer,
+    FullMesh,
+    HyParView,
+    ScampV1,
+    ScampV2,
+    Static,
+)
 from tests.support.cluster import NO_PINGS, Cluster
 from tests.support.virtual_time import virtual_time
 from tests.support.waiting import async_wait_until

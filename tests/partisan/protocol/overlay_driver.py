@@ -6,13 +6,13 @@ from __future__ import annotations
 import random
 from dataclasses import dataclass
 
-from heliograph.partisan.protocol import MEMBERSHIP, ProtocolConfig, inputs
-from heliograph.partisan.protocol.effects import Effect
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.interface import Overlay
-from heliograph.partisan.protocol.overlay_core import Footing, OverlayCore
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol import MEMBERSHIP, ProtocolConfig, inputs
+from heliograph.partisan._protocol.effects import Effect
+from heliograph.partisan._protocol.overlay_core import Footing, OverlayCore
+from heliograph.partisan.overlay import Overlay
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term
-from heliograph.partisan.wire.messages import UNDEFINED, Hello, State
+from heliograph.partisan.wire._messages import UNDEFINED, Hello, State
 from tests.partisan.protocol.support import N1, N2, N3, SECOND_NS, CoreDriver, of_type
 
 

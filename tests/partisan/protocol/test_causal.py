@@ -11,10 +11,10 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol import causal
-from heliograph.partisan.protocol.causal import CausalConfig, CausalOrder
+from heliograph.partisan._protocol import causal
+from heliograph.partisan._protocol.causal import CausalConfig, CausalOrder
 from heliograph.partisan.wire import Atom, decode, encode
-from heliograph.partisan.wire.messages import Causal, parse_payload
+from heliograph.partisan.wire._messages import Causal, parse_payload
 
 SECOND = 1_000_000_000
 A, B, C = Atom("a"), Atom("b"), Atom("c")

@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from heliograph.partisan.protocol.causal import CausalOrder
+from heliograph.partisan._protocol.causal import CausalOrder
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import Causal
+from heliograph.partisan.wire._messages import Causal
 
 NAMES = [Atom(name) for name in "abcde"]
 LABEL, SINK, BASELINE = Atom("label"), Atom("sink"), Atom("baseline")

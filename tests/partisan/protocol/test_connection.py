@@ -3,9 +3,9 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.partisan.protocol import ProtocolConfig, inputs
-from heliograph.partisan.protocol.connection import Phase
-from heliograph.partisan.protocol.effects import (
+from heliograph.partisan._protocol import ProtocolConfig, inputs
+from heliograph.partisan._protocol.connection import Phase
+from heliograph.partisan._protocol.effects import (
     CancelTimer,
     Connected,
     Deliver,
@@ -16,9 +16,9 @@ from heliograph.partisan.protocol.effects import (
     PeerDown,
     SetTimer,
 )
-from heliograph.partisan.protocol.inputs import TimerKey
+from heliograph.partisan._protocol.inputs import TimerKey
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     ClientHello,
     Forward,

@@ -3,16 +3,16 @@ from __future__ import annotations
 
 import pytest
 
+from heliograph.partisan._protocol import ProtocolConfig, inputs
+from heliograph.partisan._protocol.acknowledged_messages import DeliveryConfig
+from heliograph.partisan._protocol.effects import Deliver, SetTimer, Transmit
+from heliograph.partisan._protocol.failure_detection import DetectionConfig
+from heliograph.partisan._protocol.heliograph_marks import is_heliograph
+from heliograph.partisan._protocol.inputs import TimerKey
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.errors import NotConnectedError, QueueFullError, UnknownNodeError
-from heliograph.partisan.protocol import ProtocolConfig, inputs
-from heliograph.partisan.protocol.acknowledged_messages import DeliveryConfig
-from heliograph.partisan.protocol.effects import Deliver, SetTimer, Transmit
-from heliograph.partisan.protocol.failure_detection import DetectionConfig
-from heliograph.partisan.protocol.heliograph_marks import is_heliograph
-from heliograph.partisan.protocol.inputs import TimerKey
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom, Term
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     Ack,
     AckedForward,

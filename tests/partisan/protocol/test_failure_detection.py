@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol.failure_detection import (
+from heliograph.partisan._protocol.failure_detection import (
     DetectionConfig,
     Detector,
     Judge,

@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
-from heliograph.partisan.protocol import ProtocolConfig, inputs
-from heliograph.partisan.protocol.effects import (
+from heliograph.partisan._protocol import ProtocolConfig, inputs
+from heliograph.partisan._protocol.effects import (
     CancelTimer,
     Hangup,
     Judged,
@@ -12,9 +12,9 @@ from heliograph.partisan.protocol.effects import (
     Suspected,
     Write,
 )
-from heliograph.partisan.protocol.failure_detection import DETECTOR, DetectionConfig
+from heliograph.partisan._protocol.failure_detection import DETECTOR, DetectionConfig
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import Forward, Ping, Pong
+from heliograph.partisan.wire._messages import Forward, Ping, Pong
 from tests.partisan.protocol.support import (
     N1,
     N2,

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.partisan.protocol import streams_by_peer
-from heliograph.partisan.protocol.acknowledged_messages import DeliveryConfig
-from heliograph.partisan.protocol.streams_by_peer import Delivery
-from heliograph.partisan.wire.messages import UNDEFINED
+from heliograph.partisan._protocol import streams_by_peer
+from heliograph.partisan._protocol.acknowledged_messages import DeliveryConfig
+from heliograph.partisan._protocol.streams_by_peer import Delivery
+from heliograph.partisan.wire._messages import UNDEFINED
 from tests.partisan.protocol.support import N2, N3, SECOND_NS, make_identity
 
 

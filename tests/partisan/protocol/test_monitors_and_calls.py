@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from heliograph.erlang.text import parse_term
+from heliograph.erlang._text import parse_term
+from heliograph.partisan._protocol import MEMBERSHIP, ProtocolConfig, inputs
+from heliograph.partisan._protocol.effects import CallRequested, Deliver, Monitored
+from heliograph.partisan._protocol.monitors_and_calls import Remote
 from heliograph.partisan.errors import NotConnectedError
-from heliograph.partisan.protocol import MEMBERSHIP, ProtocolConfig, inputs
-from heliograph.partisan.protocol.effects import CallRequested, Deliver, Monitored
-from heliograph.partisan.protocol.monitors_and_calls import Remote
 from heliograph.partisan.wire import Atom, Term
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     BlockCall,
     Demonitor,
@@ -32,7 +32,7 @@ from heliograph.partisan.wire.messages import (
     RpcResponse,
     State,
 )
-from heliograph.partisan.wire.refs import RefFormat, RemoteRef
+from heliograph.partisan.wire._refs import RefFormat, RemoteRef
 from tests.partisan.protocol.support import (
     DATA_CHANNEL,
     N1,

@@ -8,9 +8,10 @@ import random
 import pytest
 
 from heliograph.partisan import NotConnectedError, UnknownNodeError
-from heliograph.partisan.protocol import MEMBERSHIP, ProtocolConfig, inputs
-from heliograph.partisan.protocol.connection import Phase
-from heliograph.partisan.protocol.effects import (
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol import MEMBERSHIP, ProtocolConfig, inputs
+from heliograph.partisan._protocol.connection import Phase
+from heliograph.partisan._protocol.effects import (
     ChannelDown,
     Connected,
     Dropped,
@@ -32,12 +33,11 @@ from heliograph.partisan.protocol.effects import (
     Undelivered,
     Write,
 )
-from heliograph.partisan.protocol.heliograph_marks import new_epoch, new_identity
-from heliograph.partisan.protocol.inputs import TimerKey
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.interface import Custom
+from heliograph.partisan._protocol.heliograph_marks import new_epoch, new_identity
+from heliograph.partisan._protocol.inputs import TimerKey
+from heliograph.partisan.overlay import Custom
 from heliograph.partisan.wire import Atom, ChannelSpec, NodeSpec, Term
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     ClientHello,
     Forward,
@@ -525,7 +525,7 @@ class TestReceiving:
         assert SetTimer(TimerKey("overlay", "later"), 5) in node.effects
 
     def test_memory_is_bounded(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr("heliograph.partisan.protocol.overlay_core._MAX_TRACKED_NODES", 1)
+        monkeypatch.setattr("heliograph.partisan._protocol.overlay_core._MAX_TRACKED_NODES", 1)
         node = OverlayCoreDriver()
         node.add_neighbor(S2)
         node.add_neighbor(S3)

@@ -6,9 +6,10 @@ from __future__ import annotations
 import random
 from typing import Any
 
-from heliograph.erlang.terms import term_map
-from heliograph.partisan.protocol import ProtocolConfig, inputs
-from heliograph.partisan.protocol.effects import (
+from heliograph.erlang._terms import term_map
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol import ProtocolConfig, inputs
+from heliograph.partisan._protocol.effects import (
     CancelTimer,
     Dial,
     Judged,
@@ -17,14 +18,13 @@ from heliograph.partisan.protocol.effects import (
     Write,
     WriteAll,
 )
-from heliograph.partisan.protocol.failure_detection import DETECTOR, DetectionConfig
-from heliograph.partisan.protocol.heliograph_marks import new_epoch, new_identity
-from heliograph.partisan.protocol.inputs import TimerKey
-from heliograph.partisan.protocol.node_states import announced, manager_of, run_of
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.witnesses import NEIGHBORS
+from heliograph.partisan._protocol.failure_detection import DETECTOR, DetectionConfig
+from heliograph.partisan._protocol.heliograph_marks import new_epoch, new_identity
+from heliograph.partisan._protocol.inputs import TimerKey
+from heliograph.partisan._protocol.node_states import announced, manager_of, run_of
+from heliograph.partisan._protocol.witnesses import NEIGHBORS
 from heliograph.partisan.wire import Atom, Term
-from heliograph.partisan.wire.messages import Forward, Ping, Pong
+from heliograph.partisan.wire._messages import Forward, Ping, Pong
 from tests.partisan.protocol.overlay_driver import (
     S1,
     S2,

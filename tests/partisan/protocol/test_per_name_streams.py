@@ -5,17 +5,17 @@ from __future__ import annotations
 
 from typing import Any
 
-from heliograph.partisan.protocol import ProtocolConfig, inputs
-from heliograph.partisan.protocol.acknowledged_messages import (
+from heliograph.partisan._protocol import ProtocolConfig, inputs
+from heliograph.partisan._protocol.acknowledged_messages import (
     DeliveryConfig,
     IncomingStream,
     Verdict,
 )
-from heliograph.partisan.protocol.base_core import NAMES, REFUSED
-from heliograph.partisan.protocol.effects import Refused, Transmit, Undelivered
-from heliograph.partisan.protocol.heliograph_marks import has_per_name_stream
+from heliograph.partisan._protocol.base_core import NAMES, REFUSED
+from heliograph.partisan._protocol.effects import Refused, Transmit, Undelivered
+from heliograph.partisan._protocol.heliograph_marks import has_per_name_stream
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import UNDEFINED, Ack, Clock, Forward
+from heliograph.partisan.wire._messages import UNDEFINED, Ack, Clock, Forward
 from tests.partisan.protocol.support import (
     N1,
     N2,

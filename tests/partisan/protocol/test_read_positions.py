@@ -5,14 +5,14 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.partisan.protocol import read_positions
-from heliograph.partisan.protocol.broadcast_ids import (
+from heliograph.partisan._protocol import read_positions
+from heliograph.partisan._protocol.broadcast_ids import (
     DEFAULT_POSITION,
     POSITION,
     Stamp,
     parse_position,
 )
-from heliograph.partisan.protocol.read_positions import PeerPositions, ReadPositions
+from heliograph.partisan._protocol.read_positions import PeerPositions, ReadPositions
 from heliograph.partisan.wire import Atom
 from tests.partisan.protocol.support import N1, N2, N3, SECOND_NS
 

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from heliograph.partisan.protocol.relay import Delivered, Passed, RelayConfig, Relays, Sent
+from heliograph.partisan._protocol.relay import Delivered, Passed, RelayConfig, Relays, Sent
 from heliograph.partisan.wire import Atom, decode, encode
-from heliograph.partisan.wire.messages import Forward, Relay, parse
-from heliograph.partisan.wire.refs import Target, target
+from heliograph.partisan.wire._messages import Forward, Relay, parse
+from heliograph.partisan.wire._refs import Target, target
 
 SECOND = 1_000_000_000
 A, B, C, D = (Atom(name) for name in "abcd")

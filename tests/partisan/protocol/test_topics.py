@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol import ProtocolConfig, broadcast_streams, topics
-from heliograph.partisan.protocol.broadcast_ids import (
+from heliograph.partisan._protocol import ProtocolConfig, broadcast_streams, topics
+from heliograph.partisan._protocol.broadcast_ids import (
     DEFAULT_POSITION,
     MESSAGE,
     POSITION,
@@ -19,13 +19,13 @@ from heliograph.partisan.protocol.broadcast_ids import (
     context_of,
     parse_stamp,
 )
-from heliograph.partisan.protocol.broadcast_streams import Missed, Stream
-from heliograph.partisan.protocol.effects import Write, WriteAll
-from heliograph.partisan.protocol.inputs import TimerKey
-from heliograph.partisan.protocol.plumtree import PlumtreeConfig
-from heliograph.partisan.protocol.read_positions import ReadPositions
+from heliograph.partisan._protocol.broadcast_streams import Missed, Stream
+from heliograph.partisan._protocol.effects import Write, WriteAll
+from heliograph.partisan._protocol.inputs import TimerKey
+from heliograph.partisan._protocol.plumtree import PlumtreeConfig
+from heliograph.partisan._protocol.read_positions import ReadPositions
 from heliograph.partisan.wire import Atom, decode
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     Broadcast,
     Graft,

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol.witnesses import NEIGHBORS, Witnesses
+from heliograph.partisan._protocol.witnesses import NEIGHBORS, Witnesses
 from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec, Term
 
 SECOND_NS = 1_000_000_000

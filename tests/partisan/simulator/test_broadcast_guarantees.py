@@ -9,13 +9,13 @@ from collections import Counter, defaultdict
 import pytest
 
 from heliograph.partisan import HyParView, ProtocolConfig
-from heliograph.partisan.protocol import MEMBERSHIP, inputs
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-from heliograph.partisan.protocol.plumtree import PlumtreeConfig
-from heliograph.partisan.protocol.topics import Listener
-from heliograph.partisan.simulator.network import MILLISECOND, SECOND, Network, NetworkConditions
+from heliograph.partisan._protocol import MEMBERSHIP, inputs
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan._protocol.plumtree import PlumtreeConfig
+from heliograph.partisan._protocol.topics import Listener
+from heliograph.partisan.simulator._network import MILLISECOND, SECOND, Network, NetworkConditions
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, decode
-from heliograph.partisan.wire.messages import UNDEFINED
+from heliograph.partisan.wire._messages import UNDEFINED
 
 CHANNELS = (ChannelSpec(UNDEFINED), ChannelSpec(MEMBERSHIP))
 BUSY, QUIET = Atom("busy"), Atom("quiet")

@@ -7,11 +7,11 @@ import random
 
 import pytest
 
-from heliograph.partisan.protocol import MEMBERSHIP, NodeCore, ProtocolConfig, inputs
-from heliograph.partisan.protocol.failure_detection import DetectionConfig
-from heliograph.partisan.simulator.network import SECOND, Network, NetworkConditions
+from heliograph.partisan._protocol import MEMBERSHIP, NodeCore, ProtocolConfig, inputs
+from heliograph.partisan._protocol.failure_detection import DetectionConfig
+from heliograph.partisan.simulator._network import SECOND, Network, NetworkConditions
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
-from heliograph.partisan.wire.messages import UNDEFINED
+from heliograph.partisan.wire._messages import UNDEFINED
 
 IDLE_TIMEOUT_NS = 2 * SECOND
 PING_TIMEOUT_NS = SECOND

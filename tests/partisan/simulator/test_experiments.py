@@ -7,10 +7,10 @@ from xml.etree import ElementTree as ET
 
 import pytest
 
-from heliograph.partisan.simulator import experiments
-from heliograph.partisan.simulator.experiments import Result, run
-from heliograph.partisan.simulator.plots import svg
-from heliograph.partisan.simulator.report import document, table
+from heliograph.partisan.simulator import _experiments as experiments
+from heliograph.partisan.simulator._experiments import Result, run
+from heliograph.partisan.simulator._plots import svg
+from heliograph.partisan.simulator._report import document, table
 from heliograph.partisan.simulator.scenario import parse
 from tests.support.processes import run_python
 
@@ -202,8 +202,8 @@ def test_progress_is_reported() -> None:
 def test_report_does_not_depend_on_the_hash_seed() -> None:
     program = (
         "import json, sys\n"
-        "from heliograph.partisan.simulator.experiments import run\n"
-        "from heliograph.partisan.simulator.report import document\n"
+        "from heliograph.partisan.simulator._experiments import run\n"
+        "from heliograph.partisan.simulator._report import document\n"
         "from heliograph.partisan.simulator.scenario import parse\n"
         f"small = {SMALL!r}\n"
         "for kind in ('failures', 'graph'):\n"

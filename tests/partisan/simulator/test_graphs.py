@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from heliograph.partisan.simulator.graphs import components, figures
+from heliograph.partisan.simulator._graphs import components, figures
 
 
 def test_metrics_of_a_triangle_with_a_tail_are_exact() -> None:

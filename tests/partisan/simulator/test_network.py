@@ -3,10 +3,10 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.partisan.protocol import NodeCore, inputs
-from heliograph.partisan.protocol.acknowledged_messages import OutgoingStream, Verdict
-from heliograph.partisan.protocol.membership import OrSet
-from heliograph.partisan.protocol.streams_by_peer import Delivery
+from heliograph.partisan._protocol import NodeCore, inputs
+from heliograph.partisan._protocol.acknowledged_messages import OutgoingStream, Verdict
+from heliograph.partisan._protocol.membership import OrSet
+from heliograph.partisan._protocol.streams_by_peer import Delivery
 from heliograph.partisan.simulator import Network, NetworkConditions, run_schedule
 from heliograph.partisan.wire import Atom
 from tests.partisan.protocol.support import N1, N2, N3, S1, S2, S3, SECOND_NS, SINK, node_spec
@@ -45,7 +45,7 @@ class TestClusters:
     def test_state_cache_size_does_not_affect_the_run(
         self, monkeypatch: pytest.MonkeyPatch
     ) -> None:
-        monkeypatch.setattr("heliograph.partisan.simulator.network._STATE_CACHE_SIZE", 1)
+        monkeypatch.setattr("heliograph.partisan.simulator._network._STATE_CACHE_SIZE", 1)
 
         assert [cluster().nodes[name].members for name in (N1, N2, N3)] == [[N1, N2, N3]] * 3
 

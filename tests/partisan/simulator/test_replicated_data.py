@@ -11,11 +11,11 @@ from typing import Any
 
 import pytest
 
-from heliograph.partisan.protocol import MEMBERSHIP, inputs
-from heliograph.partisan.protocol.plumtree import PlumtreeConfig
-from heliograph.partisan.simulator.network import SECOND, Network, NetworkConditions
+from heliograph.partisan._protocol import MEMBERSHIP, inputs
+from heliograph.partisan._protocol.plumtree import PlumtreeConfig
+from heliograph.partisan.simulator._network import SECOND, Network, NetworkConditions
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
-from heliograph.partisan.wire.messages import UNDEFINED
+from heliograph.partisan.wire._messages import UNDEFINED
 
 CHANNELS = (ChannelSpec(UNDEFINED), ChannelSpec(MEMBERSHIP))
 SETTINGS = Atom("settings")

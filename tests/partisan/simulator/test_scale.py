@@ -6,12 +6,12 @@ import random
 
 import pytest
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.plumtree import Plumtree, PlumtreeConfig
-from heliograph.partisan.simulator.scale import Cluster, Detection, collector_off, spec_of
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.hyparview import HyParView
+from heliograph.partisan._protocol.plumtree import Plumtree, PlumtreeConfig
+from heliograph.partisan.simulator._scale import Cluster, Detection, collector_off, spec_of
 from heliograph.partisan.wire import NodeSpec, encode
-from heliograph.partisan.wire.messages import Disconnection, IHave, Neighbor
+from heliograph.partisan.wire._messages import Disconnection, IHave, Neighbor
 
 pytestmark = pytest.mark.slow
 

@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.partisan.protocol import inputs
+from heliograph.partisan._protocol import inputs
 from heliograph.partisan.simulator import Network, run_schedule
 from tests.support.processes import run_python
 

@@ -15,17 +15,17 @@ from statistics import fmean
 
 import pytest
 
+from heliograph.partisan._protocol import MEMBERSHIP, ProtocolConfig, inputs
+from heliograph.partisan._protocol.failure_detection import DetectionConfig
+from heliograph.partisan._protocol.overlay.hyparview import HyParView
+from heliograph.partisan._protocol.overlay.scamp import ScampV2
+from heliograph.partisan._protocol.overlay.star import ClientServer, Static
+from heliograph.partisan._protocol.overlay_core import Footing, OverlayCore
 from heliograph.partisan.faults import Fault, Faults
-from heliograph.partisan.protocol import MEMBERSHIP, ProtocolConfig, inputs
-from heliograph.partisan.protocol.failure_detection import DetectionConfig
-from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.overlay.interface import Overlay
-from heliograph.partisan.protocol.overlay.scamp import ScampV2
-from heliograph.partisan.protocol.overlay.star import ClientServer, Static
-from heliograph.partisan.protocol.overlay_core import Footing, OverlayCore
-from heliograph.partisan.simulator.network import SECOND, Network, NetworkConditions
+from heliograph.partisan.overlay import Overlay
+from heliograph.partisan.simulator._network import SECOND, Network, NetworkConditions
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec
-from heliograph.partisan.wire.messages import UNDEFINED
+from heliograph.partisan.wire._messages import UNDEFINED
 
 pytestmark = pytest.mark.slow
 

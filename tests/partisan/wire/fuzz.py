@@ -19,23 +19,16 @@ from collections.abc import Callable
 from pathlib import Path
 from struct import pack
 
-from heliograph.erlang.decode import _ATOM_CACHE
-from heliograph.erlang.frames import frame
-from heliograph.erlang.limits import Limits
-from heliograph.erlang.order import compare
-from heliograph.erlang.terms import same
-from heliograph.erlang.text import format_term
+from heliograph.erlang._decode import _ATOM_CACHE
+from heliograph.erlang._frames import frame
+from heliograph.erlang._limits import Limits
+from heliograph.erlang._order import compare
+from heliograph.erlang._terms import same
+from heliograph.erlang._text import format_term
 from heliograph.partisan.errors import DecodeError, FrameError
-from heliograph.partisan.wire import (
-    FrameReader,
-    NodeSpec,
-    Term,
-    decode,
-    decode_forward,
-    encode,
-    messages,
-)
-from heliograph.partisan.wire.refs import RemoteRef, target
+from heliograph.partisan.wire import FrameReader, NodeSpec, Term, decode, decode_forward, encode
+from heliograph.partisan.wire import _messages as messages
+from heliograph.partisan.wire._refs import RemoteRef, target
 
 RECORDINGS = Path(__file__).parents[2] / "data" / "partisan"
 MAX_SEED_BYTES = 2_000  # longer frames contain no further kinds of terms

@@ -6,7 +6,7 @@ from __future__ import annotations
 import pytest
 
 from heliograph.partisan.errors import AuthenticationError
-from heliograph.partisan.wire.authentication import (
+from heliograph.partisan.wire._authentication import (
     REJECTED,
     AcceptorExchange,
     DialerExchange,

@@ -7,10 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.erlang.terms import same
-from heliograph.erlang.text import parse_term
-from heliograph.partisan.wire import Atom, NodeSpec, Term, decode, messages
-from heliograph.partisan.wire.messages import _SHAPES, Message, Unknown
+from heliograph.erlang._terms import same
+from heliograph.erlang._text import parse_term
+from heliograph.partisan.wire import Atom, NodeSpec, Term, decode
+from heliograph.partisan.wire import _messages as messages
+from heliograph.partisan.wire._messages import _SHAPES, Message, Unknown
 
 DATA = Path(__file__).parents[2] / "data" / "partisan"
 SPEC = "#{name => n, listen_addrs => [], channels => #{}}"

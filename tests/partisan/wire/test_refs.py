@@ -3,10 +3,10 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.erlang.terms import ImproperList
-from heliograph.erlang.text import format_term, parse_term
+from heliograph.erlang._terms import ImproperList
+from heliograph.erlang._text import format_term, parse_term
 from heliograph.partisan.wire import Atom, Term, decode, encode
-from heliograph.partisan.wire.refs import RefFormat, RefKind, RemoteRef, Target, target
+from heliograph.partisan.wire._refs import RefFormat, RefKind, RemoteRef, Target, target
 
 NODE = Atom("n1@127.0.0.1")
 

@@ -7,14 +7,14 @@ from random import Random
 
 import pytest
 
-from heliograph.erlang.decode import decode_forward_to_pid
-from heliograph.erlang.frames import FRAME_LIMIT, frame
-from heliograph.erlang.limits import DEFAULT_LIMITS
+from heliograph.erlang._decode import decode_forward_to_pid
+from heliograph.erlang._frames import FRAME_LIMIT, frame
+from heliograph.erlang._limits import DEFAULT_LIMITS
+from heliograph.partisan._transport.framing import Framing
 from heliograph.partisan.errors import DecodeError, EncodeError
-from heliograph.partisan.transport.framing import Framing
 from heliograph.partisan.wire import Atom, Term, decode, decode_forward, encode
-from heliograph.partisan.wire.messages import Call, Forward, Reply
-from heliograph.partisan.wire.refs import RemoteRef, Target, alias_term, target
+from heliograph.partisan.wire._messages import Call, Forward, Reply
+from heliograph.partisan.wire._refs import RemoteRef, Target, alias_term, target
 
 NODE = Atom("a@127.0.0.1")
 INBOX = Target("name", "echo")

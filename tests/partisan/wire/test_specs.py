@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.erlang.terms import same
+from heliograph.erlang._terms import same
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term
 
 IP, PORT = Atom("ip"), Atom("port")

@@ -20,11 +20,11 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
-from heliograph.otel.auto_instrumentation.statement_spans import trace_sqlite_shortcuts
-from heliograph.web.history import History, Series
-from heliograph.web.history.database import connected
-from heliograph.web.history.packing import expand_outline, outline_spans, pack_spans
-from heliograph.web.history.pruning import FAILURE_RETENTION_MS, RETENTION_MS, prune
+from heliograph.otel._auto_instrumentation.statement_spans import trace_sqlite_shortcuts
+from heliograph.web._history import History, Series
+from heliograph.web._history.database import connected
+from heliograph.web._history.packing import expand_outline, outline_spans, pack_spans
+from heliograph.web._history.pruning import FAILURE_RETENTION_MS, RETENTION_MS, prune
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
@@ -100,7 +100,7 @@ def test_concurrent_writes_are_all_returned(
 ) -> None:
     """Polling by change number misses nothing while other workers write."""
     # SQLite's lock is not fair, so one writer may have to wait until all others have finished.
-    monkeypatch.setattr("heliograph.web.history.database._BUSY_TIMEOUT_S", WAIT_TIMEOUT_S)
+    monkeypatch.setattr("heliograph.web._history.database._BUSY_TIMEOUT_S", WAIT_TIMEOUT_S)
 
     def write(number: int) -> None:
         for item in range(50):

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from heliograph import Telemetry, metrics
-from heliograph.web.history import History, Series
-from heliograph.web.history.metric_sampler import MetricSampler
+from heliograph.web._history import History, Series
+from heliograph.web._history.metric_sampler import MetricSampler
 from tests.support.history_samples import build_worker
 
 EVENT = "shop.order"
@@ -27,7 +27,7 @@ def order(monkeypatch: pytest.MonkeyPatch) -> Iterator[Callable[..., None]]:
         metrics.histogram("shop.size", event=EVENT, measurement="m", buckets="exponential"),
     ]
     with metrics.Aggregate(definitions, telemetry=telemetry) as aggregate:
-        monkeypatch.setattr("heliograph.web.history.metric_sampler.attached", lambda: [aggregate])
+        monkeypatch.setattr("heliograph.web._history.metric_sampler.attached", lambda: [aggregate])
         yield lambda m, **tags: telemetry.execute(EVENT, {"m": m}, tags)
 
 
@@ -76,7 +76,7 @@ def test_similar_series_are_stored_separately(
         metrics.Aggregate([first], telemetry=telemetry) as one,
         metrics.Aggregate([second], telemetry=telemetry) as two,
     ):
-        monkeypatch.setattr("heliograph.web.history.metric_sampler.attached", lambda: [one, two])
+        monkeypatch.setattr("heliograph.web._history.metric_sampler.attached", lambda: [one, two])
         for end in ("a", "b"):
             telemetry.execute(EVENT, {}, {"to": "/" * 390 + end})
         snapshots = [

@@ -15,11 +15,11 @@ from opentelemetry.sdk.trace import TracerProvider
 
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
-from heliograph.web.history import History, Series, recorder
-from heliograph.web.history.recorder import Recorder
-from heliograph.web.page import live_page as live
-from heliograph.web.page.settings import Page
-from heliograph.web.routes import WebRequest
+from heliograph.web._history import History, Series, recorder
+from heliograph.web._history.recorder import Recorder
+from heliograph.web._page import live_page as live
+from heliograph.web._page.settings import Page
+from heliograph.web._routes import WebRequest
 from tests.support.history_samples import build_log, build_span, build_worker
 from tests.support.ports import free_port
 from tests.support.processes import run_in_child

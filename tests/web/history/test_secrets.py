@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog.redaction import sensitive_attributes
-from heliograph.web.history import History, Secrets, Series
+from heliograph.catalog._redaction.local_views import sensitive_attributes
+from heliograph.web._history import History, Secrets, Series
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 
 MAX_ITEMS = {"traces": 10, "kept": 10, "logs": 10, "series": 10}

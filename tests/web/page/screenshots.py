@@ -17,10 +17,10 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import History, Series, Worker
-from heliograph.web.page.page_routes import page_routes
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
+from heliograph.web._history import History, Series, Worker
+from heliograph.web._page.page_routes import page_routes
 from tests.apps.demo.browser import Browser
 from tests.support.history_samples import build_log, build_span
 
@@ -193,7 +193,7 @@ def main(directory: Path) -> None:
     assert executable is not None, "Chromium is not installed (Debian package chromium)"
     with (
         tempfile.TemporaryDirectory() as profile,
-        mock.patch("heliograph.apps.page.received_page.page_routes", build_service_routes),
+        mock.patch("heliograph.apps.collect._page.received_page.page_routes", build_service_routes),
         ReceivedPage(Address("127.0.0.1", 0)) as page,
     ):
         fill_history(page.history)

@@ -14,8 +14,8 @@ from tests.support.processes import run_process
 PROGRAM = """
 import json, sys, threading
 from pathlib import Path
-from heliograph.web.history import History
-from heliograph.web.history.recorder import Recorder
+from heliograph.web._history import History
+from heliograph.web._history.recorder import Recorder
 
 history = History(Path(sys.argv[1]))
 early = Recorder(history) if sys.argv[2] == "early" else None

@@ -15,8 +15,8 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from werkzeug.test import Client
 
 from heliograph import web
-from heliograph.web.page import live_page
-from heliograph.web.routes import WebRequest
+from heliograph.web._page import live_page
+from heliograph.web._routes import WebRequest
 from tests.web.asgi_client import call_asgi, http_scope
 
 TOKEN = "0123456789abcdef-token"

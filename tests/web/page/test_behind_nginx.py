@@ -9,8 +9,8 @@ from contextlib import ExitStack, contextmanager, suppress
 import pytest
 import trustme
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
 from tests.support.gateway import run_gateway, serve_device
 from tests.support.http_client import http_request
 from tests.support.ports import free_port

@@ -12,8 +12,8 @@ import pytest
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
 from heliograph.web import Page
-from heliograph.web.page.live_page import create_secrets, live_page
-from heliograph.web.routes import Routes, WebRequest
+from heliograph.web._page.live_page import create_secrets, live_page
+from heliograph.web._routes import Routes, WebRequest
 
 STALL_CATALOG = """
 catalog: stall

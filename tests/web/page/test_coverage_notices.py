@@ -11,10 +11,10 @@ from contextlib import contextmanager
 import pytest
 from werkzeug.serving import make_server
 
-from heliograph.web.history import History
-from heliograph.web.page.authorization import authorize_wsgi, require_authorization
-from heliograph.web.page.page_routes import page_routes
-from heliograph.web.wsgi import application
+from heliograph.web._history import History
+from heliograph.web._page.authorization import authorize_wsgi, require_authorization
+from heliograph.web._page.page_routes import page_routes
+from heliograph.web._wsgi import application
 from tests.support.history_samples import build_span, build_worker
 from tests.web.page.layout_checks import assert_no_overflow, text_is_visible
 

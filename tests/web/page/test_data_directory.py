@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from heliograph.web import Page
-from heliograph.web.page.live_page import live_page
-from heliograph.web.routes import WebRequest
+from heliograph.web._page.live_page import live_page
+from heliograph.web._routes import WebRequest
 
 TOKEN = "0123456789abcdef-token"
 REQUEST = WebRequest("GET", "/", headers={"authorization": f"Bearer {TOKEN}"})

@@ -8,11 +8,11 @@ import json
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import History, Worker
-from heliograph.web.page.page_routes import page_routes
-from heliograph.web.routes import WebRequest
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
+from heliograph.web._history import History, Worker
+from heliograph.web._page.page_routes import page_routes
+from heliograph.web._routes import WebRequest
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 from tests.web.page.layout_checks import text_is_visible
 

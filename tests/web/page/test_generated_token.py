@@ -17,8 +17,8 @@ from pathlib import Path
 import pytest
 
 from heliograph import web
-from heliograph.web.page import generated_token, live_page
-from heliograph.web.page.generated_token import load_token
+from heliograph.web._page import generated_token, live_page
+from heliograph.web._page.generated_token import load_token
 from tests.support.http_client import http_request
 from tests.support.page_tokens import read_token
 from tests.support.processes import clean_environment
@@ -156,7 +156,7 @@ def test_page_stays_locked_if_no_directory_is_writable(home, tmp_path, monkeypat
 
 ANNOUNCE = """
 import sys
-from heliograph.web.page.generated_token import load_token
+from heliograph.web._page.generated_token import load_token
 
 token = load_token("shop")
 token.announce("It is on", f"link={token.value}", print, to_private_file=sys.argv[1] == "True")

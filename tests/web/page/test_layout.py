@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import Series, Worker
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
+from heliograph.web._history import Series, Worker
 from tests.apps.demo.browser import Browser
 from tests.support.history_samples import NOW_NS, build_log, build_span
 

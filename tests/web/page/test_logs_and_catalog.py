@@ -7,10 +7,10 @@ from collections.abc import Iterator
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import Series, Worker
-from heliograph.web.history.database import connected
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
+from heliograph.web._history import Series, Worker
+from heliograph.web._history.database import connected
 from tests.apps.demo.browser import Browser, Page
 from tests.support.history_samples import NOW_NS, build_log
 

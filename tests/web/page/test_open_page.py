@@ -7,10 +7,10 @@ import time
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import Series
-from heliograph.web.history import history as history_module
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
+from heliograph.web._history import Series
+from heliograph.web._history import history as history_module
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 from tests.web.page.layout_checks import wait_for_text
 

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import History
-from heliograph.web.panels.display_data import failed_code
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
+from heliograph.web._history import History
+from heliograph.web._panels.display_data import failed_code
 from tests.apps.demo.browser import Browser
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 

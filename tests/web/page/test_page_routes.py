@@ -15,10 +15,10 @@ from typing import Any
 
 import pytest
 
-from heliograph.web.history import History, Series
-from heliograph.web.history.database import connected
-from heliograph.web.page.page_routes import page_routes
-from heliograph.web.routes import Response, Routes, WebRequest, dispatch
+from heliograph.web._history import History, Series
+from heliograph.web._history.database import connected
+from heliograph.web._page.page_routes import page_routes
+from heliograph.web._routes import Response, Routes, WebRequest, dispatch
 from tests.support.history_samples import build_log, build_span, build_worker
 
 

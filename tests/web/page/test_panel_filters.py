@@ -5,9 +5,9 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import Series
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
+from heliograph.web._history import Series
 from tests.support.history_samples import build_log, build_span, build_worker
 
 pytestmark = pytest.mark.slow

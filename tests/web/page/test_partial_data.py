@@ -9,9 +9,9 @@ from contextlib import closing
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import Series, Worker
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
+from heliograph.web._history import Series, Worker
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 from tests.web.page.layout_checks import text_is_visible, wait_across_reload, wait_for_text
 

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
 from heliograph.web import Page
-from heliograph.web.history import History
-from heliograph.web.history.database import connected
-from heliograph.web.page.live_page import _recorders, live_page
+from heliograph.web._history import History
+from heliograph.web._history.database import connected
+from heliograph.web._page.live_page import _recorders, live_page
 from tests.apps.demo.browser import Browser
 from tests.support.history_samples import build_log, build_span, build_worker
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
 from tests.support.history_samples import build_log, build_span, build_worker
 
 pytestmark = pytest.mark.slow

@@ -8,13 +8,13 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
 from heliograph.web import Page
-from heliograph.web.history import History, database
-from heliograph.web.page.live_page import live_page
-from heliograph.web.page.page_routes import page_routes
-from heliograph.web.routes import Response, Routes, WebRequest
+from heliograph.web._history import History, database
+from heliograph.web._page.live_page import live_page
+from heliograph.web._page.page_routes import page_routes
+from heliograph.web._routes import Response, Routes, WebRequest
 from tests.apps.demo.browser import Browser
 from tests.support.history_samples import build_span, build_worker
 from tests.web.page.layout_checks import assert_no_overflow, text_is_visible

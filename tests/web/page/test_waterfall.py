@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
 from tests.apps.demo.browser import Browser, Page
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 from tests.web.page.layout_checks import (

@@ -7,10 +7,10 @@ import json
 
 import pytest
 
-from heliograph.apps.collect.receiver import Address
-from heliograph.apps.page import ReceivedPage
-from heliograph.web.history import History
-from heliograph.web.panels.calls import describe_call
+from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect._receiver import Address
+from heliograph.web._history import History
+from heliograph.web._panels.calls import describe_call
 from tests.support.history_samples import NOW_NS, build_span, build_worker
 from tests.web.page.layout_checks import assert_no_overflow, assert_sufficient_contrast
 

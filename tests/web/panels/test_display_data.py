@@ -5,8 +5,8 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.web.panels.calls import describe_call
-from heliograph.web.panels.display_data import failed_code
+from heliograph.web._panels.calls import describe_call
+from heliograph.web._panels.display_data import failed_code
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.catalog.redaction import Secrets
-from heliograph.web.panels.display_data import attributes
-from heliograph.web.panels.stack_traces import failed_line_first, failure_location
+from heliograph.catalog._redaction.local_views import Secrets
+from heliograph.web._panels.display_data import attributes
+from heliograph.web._panels.stack_traces import failed_line_first, failure_location
 from tests.support.history_samples import build_log, build_span
 
 TRACEBACKS = Path(__file__).with_name("tracebacks")

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
-from heliograph.web.panels import application_packages as applications
-from heliograph.web.panels.display_data import failed_code
-from heliograph.web.panels.stack_traces import (
+from heliograph.web._panels import application_packages as applications
+from heliograph.web._panels.display_data import failed_code
+from heliograph.web._panels.stack_traces import (
     failed_line_first,
     prepare_stack_trace,
     sole_group_member,

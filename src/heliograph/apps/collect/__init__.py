@@ -16,9 +16,8 @@ from __future__ import annotations
 from heliograph._util.import_errors import Extra
 
 with Extra("otel", "heliograph.apps.collect"):
-    from heliograph.apps.collect.decoding import decode
-    from heliograph.apps.collect.errors import BusyError, MalformedError
-    from heliograph.apps.collect.model import (
+    from heliograph.apps.collect._decoding import decode
+    from heliograph.apps.collect._model import (
         Batch,
         ExponentialPoint,
         HistogramPoint,
@@ -32,7 +31,8 @@ with Extra("otel", "heliograph.apps.collect"):
         SpanLink,
         SummaryPoint,
     )
-    from heliograph.apps.collect.receiver import Address, Receiver
+    from heliograph.apps.collect._receiver import Address, Receiver
+    from heliograph.apps.collect.errors import BusyError, MalformedError
 
 __all__ = [
     "Address",

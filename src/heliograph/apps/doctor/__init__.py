@@ -10,7 +10,7 @@ checking a gateway configuration requires the `gateway` extra.
 
 from __future__ import annotations
 
-from heliograph.apps.doctor.examination import examine
-from heliograph.apps.doctor.findings import Finding
+from heliograph.apps.doctor._examination import examine
+from heliograph.apps.doctor._findings import Finding
 
 __all__ = ["Finding", "examine"]

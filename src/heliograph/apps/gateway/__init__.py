@@ -12,15 +12,15 @@ from __future__ import annotations
 from heliograph._util.import_errors import Extra
 
 with Extra("gateway", "heliograph.apps.gateway"):
-    from heliograph.apps.gateway.config.file_reader import load
-    from heliograph.apps.gateway.config.gateway_config import (
+    from heliograph.apps.gateway._config.file_reader import load
+    from heliograph.apps.gateway._config.gateway_config import (
         Cluster,
         DeviceConfig,
         GatewayConfig,
     )
-    from heliograph.apps.gateway.config.settings import DEFAULT, format_reference
-    from heliograph.apps.gateway.export_settings import check_export
-    from heliograph.apps.gateway.gateway import Gateway
+    from heliograph.apps.gateway._config.settings import DEFAULT, format_reference
+    from heliograph.apps.gateway._export_settings import check_export
+    from heliograph.apps.gateway._gateway import Gateway
 
 __all__ = [
     "DEFAULT",

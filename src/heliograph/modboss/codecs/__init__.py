@@ -9,8 +9,8 @@ expresses.
 fixes: a negative `signed_int` is encoded as two's complement, and `unsigned_int` rejects floats.
 """
 
-from heliograph.modboss.codecs.base import Codec, RegisterCodec
-from heliograph.modboss.codecs.codec_lookup import array, codec
+from heliograph.modboss.codecs._base import Codec, RegisterCodec
+from heliograph.modboss.codecs._codec_lookup import array, codec
 from heliograph.modboss.errors import CodecOptionError, UnknownCodecError
 
 __all__ = ["Codec", "CodecOptionError", "RegisterCodec", "UnknownCodecError", "array", "codec"]

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph.modboss.profiles.lookup import (
+from heliograph.modboss.profiles._lookup import (
     Profile,
     format_reference,
     named_schema,
@@ -12,7 +12,7 @@ from heliograph.modboss.profiles.lookup import (
 )
 
 # Looking up a profile doesn't need the Modbus client.
-lazy from heliograph.modboss.profiles.identification import (
+lazy from heliograph.modboss.profiles._identification import (
     UNITS,
     Candidate,
     Identification,

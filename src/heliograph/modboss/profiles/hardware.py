@@ -16,7 +16,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
-from heliograph.modboss.profiles.hardware_events import (
+from heliograph.modboss.profiles._hardware_events import (
     BATTERY_CHARGE,
     ENDED,
     ENERGY,
@@ -24,7 +24,7 @@ from heliograph.modboss.profiles.hardware_events import (
     TEMPERATURE,
     VOLTAGE,
 )
-from heliograph.modboss.profiles.vocabulary import QUANTITIES, UNIT_CONVERSIONS, meaning
+from heliograph.modboss.profiles._vocabulary import QUANTITIES, UNIT_CONVERSIONS, meaning
 
 __all__ = ["instead", "report"]
 

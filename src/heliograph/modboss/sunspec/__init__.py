@@ -21,8 +21,8 @@ after it. These deviations from the specification are tolerated:
 """
 
 from heliograph.modboss.errors import NotSunSpecError
-from heliograph.modboss.sunspec.model_chain import find_unit
-from heliograph.modboss.sunspec.sunspec_device import AsyncSunSpecDevice, SunSpecDevice
-from heliograph.modboss.sunspec.sunspec_schema import SunSpec
+from heliograph.modboss.sunspec._model_chain import find_unit
+from heliograph.modboss.sunspec._sunspec_device import AsyncSunSpecDevice, SunSpecDevice
+from heliograph.modboss.sunspec._sunspec_schema import SunSpec
 
 __all__ = ["AsyncSunSpecDevice", "NotSunSpecError", "SunSpec", "SunSpecDevice", "find_unit"]

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph.modboss.virtual.injected_faults import (
+from heliograph.modboss.virtual._injected_faults import (
     ApplyAfter,
     Close,
     Corrupt,
@@ -23,10 +23,10 @@ from heliograph.modboss.virtual.injected_faults import (
     WrongTransaction,
     WrongUnit,
 )
-from heliograph.modboss.virtual.request_log import Request
-from heliograph.modboss.virtual.scripted_values import Script, ramp, sine, steps
-from heliograph.modboss.virtual.server import VirtualServer
-from heliograph.modboss.virtual.virtual_device import VirtualDevice
+from heliograph.modboss.virtual._request_log import Request
+from heliograph.modboss.virtual._scripted_values import Script, ramp, sine, steps
+from heliograph.modboss.virtual._server import VirtualServer
+from heliograph.modboss.virtual._virtual_device import VirtualDevice
 
 __all__ = [
     "ApplyAfter",

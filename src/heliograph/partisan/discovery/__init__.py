@@ -6,11 +6,11 @@
 To add a custom source, subclass `Source`.
 """
 
-from heliograph.partisan.discovery.backoff import DiscoveryConfig
-from heliograph.partisan.discovery.dns import DnsSource, SrvSource
-from heliograph.partisan.discovery.kubernetes import KubernetesSource
-from heliograph.partisan.discovery.parsing import parse_source
-from heliograph.partisan.discovery.sources import FileSource, Found, ListSource, Source
+from heliograph.partisan.discovery._backoff import DiscoveryConfig
+from heliograph.partisan.discovery._dns import DnsSource, SrvSource
+from heliograph.partisan.discovery._kubernetes import KubernetesSource
+from heliograph.partisan.discovery._parsing import parse_source
+from heliograph.partisan.discovery._sources import FileSource, Found, ListSource, Source
 
 __all__ = [
     "DiscoveryConfig",

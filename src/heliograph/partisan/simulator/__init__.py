@@ -4,7 +4,7 @@
 A run depends only on its seed, so every failure can be reproduced.
 """
 
-from heliograph.partisan.simulator.network import Network, NetworkConditions, SimulatedNode
-from heliograph.partisan.simulator.schedules import Outcome, run_schedule
+from heliograph.partisan.simulator._network import Network, NetworkConditions, SimulatedNode
+from heliograph.partisan.simulator._schedules import Outcome, run_schedule
 
 __all__ = ["Network", "NetworkConditions", "Outcome", "SimulatedNode", "run_schedule"]

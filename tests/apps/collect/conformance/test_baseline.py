@@ -7,10 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.apps.collect.conformance.expected import of_documents
-from heliograph.apps.collect.conformance.findings import MAX_FINDINGS, read_baseline, write_baseline
-from heliograph.apps.collect.conformance.report import conclude
-from heliograph.apps.collect.conformance.validator import Validator
+from heliograph.apps.collect._conformance.expected import of_documents
+from heliograph.apps.collect._conformance.findings import (
+    MAX_FINDINGS,
+    read_baseline,
+    write_baseline,
+)
+from heliograph.apps.collect._conformance.report import conclude
+from heliograph.apps.collect._conformance.validator import Validator
 from heliograph.catalog import load_text
 from tests.support.conformance_samples import ORDER_ATTRIBUTES, SHOP_CATALOG, span_batch
 

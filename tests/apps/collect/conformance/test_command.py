@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from heliograph.apps.collect import Address
-from heliograph.apps.collect.conformance.command import (
+from heliograph.apps.collect._conformance.command import (
     environment,
     suppressing_variables,
 )
@@ -73,7 +73,7 @@ def test_variables_that_suppress_telemetry_are_detected() -> None:
 
 FOREGROUND_SCRIPT = """
 import fcntl, termios
-from heliograph.apps.collect.conformance.command import _in_foreground
+from heliograph.apps.collect._conformance.command import _in_foreground
 before = _in_foreground()
 fcntl.ioctl(1, termios.TIOCSCTTY, 0)
 print(before, _in_foreground())

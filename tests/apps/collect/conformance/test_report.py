@@ -10,15 +10,15 @@ from xml.etree import ElementTree
 import pytest
 
 from heliograph.apps.collect import Batch
-from heliograph.apps.collect.conformance.expected import of_documents
-from heliograph.apps.collect.conformance.report import (
+from heliograph.apps.collect._conformance.expected import of_documents
+from heliograph.apps.collect._conformance.report import (
     Outcome,
     conclude,
     junit,
     lines,
     outcome_to_json,
 )
-from heliograph.apps.collect.conformance.validator import Validator
+from heliograph.apps.collect._conformance.validator import Validator
 from heliograph.catalog import load_text
 from tests.support.conformance_samples import (
     ORDER_ATTRIBUTES,

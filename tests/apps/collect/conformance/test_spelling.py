@@ -3,7 +3,7 @@ from __future__ import annotations
 
 import pytest
 
-from heliograph.apps.collect.conformance.spelling import nearest
+from heliograph.apps.collect._conformance.spelling import nearest
 
 NAMES = ("shop.order.id", "shop.order.placed", "shop.count", "shop.customer.id", "error.type")
 

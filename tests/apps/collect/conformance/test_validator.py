@@ -9,9 +9,9 @@ from typing import Any
 import pytest
 
 from heliograph.apps.collect import Batch, SpanEvent, decode
-from heliograph.apps.collect.conformance.expected import of_documents
-from heliograph.apps.collect.conformance.findings import VerdictFinding
-from heliograph.apps.collect.conformance.validator import Validator
+from heliograph.apps.collect._conformance.expected import of_documents
+from heliograph.apps.collect._conformance.findings import VerdictFinding
+from heliograph.apps.collect._conformance.validator import Validator
 from heliograph.catalog import load_text
 from tests.support.conformance_samples import (
     ORDER_ATTRIBUTES,

@@ -15,8 +15,8 @@ from unicodedata import normalize
 
 import pytest
 
-from heliograph.apps.gateway.mqtt.device_classes import UNITS_BY_CLASS
-from heliograph.apps.gateway.mqtt.missed_hours import MissedHours, Total
+from heliograph.apps.gateway._mqtt.device_classes import UNITS_BY_CLASS
+from heliograph.apps.gateway._mqtt.missed_hours import MissedHours, Total
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer

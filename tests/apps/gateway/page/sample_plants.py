@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from heliograph.apps.asgi_server import HttpServer, in_thread
-from heliograph.apps.gateway.page.gateway_page import files
-from heliograph.web.asgi import Application
-from heliograph.web.routes import HEADERS, Response, WebRequest
+from heliograph.apps._http.asgi_server import HttpServer, in_thread
+from heliograph.apps.gateway._page.gateway_page import files
+from heliograph.web._asgi import Application
+from heliograph.web._routes import HEADERS, Response, WebRequest
 
 SLOW_LINE_PROBLEM = (
     "31% of the readings were skipped in the last minute; increase `every` for its devices"

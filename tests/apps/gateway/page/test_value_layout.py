@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The order and the labels of a device's values."""
 
-from heliograph.apps.gateway.page.value_layout import ValueLayout
+from heliograph.apps.gateway._page.value_layout import ValueLayout
 from heliograph.modboss import Schema
 from heliograph.modboss.profiles import named_schema
 

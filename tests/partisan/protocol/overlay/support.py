@@ -7,13 +7,13 @@ import random
 from collections import deque
 from collections.abc import Callable, Iterable
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.overlay.interface import Effect, Overlay
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-from heliograph.partisan.simulator.graphs import components
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.hyparview import HyParView
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan.overlay import Effect, Overlay
+from heliograph.partisan.simulator._graphs import components
 from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec
-from heliograph.partisan.wire.messages import Message, NeighborRequest
+from heliograph.partisan.wire._messages import Message, NeighborRequest
 from tests.partisan.protocol.support import SECOND_NS
 
 

@@ -11,12 +11,12 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.history import LEAVING
-from heliograph.partisan.protocol.overlay.hyparview import HIGH, LOW, HyParView
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.history import LEAVING
+from heliograph.partisan._protocol.overlay.hyparview import HIGH, LOW, HyParView
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     Disconnect,
     Disconnection,

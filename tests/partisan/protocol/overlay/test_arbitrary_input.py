@@ -11,15 +11,16 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.overlay.scamp import ScampConfig, ScampV1, ScampV2
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-from heliograph.partisan.protocol.overlay.star import ClientServer, Static
-from heliograph.partisan.protocol.overlay.xbot import XBotConfig
-from heliograph.partisan.protocol.plumtree import Plumtree, PlumtreeConfig
-from heliograph.partisan.wire import Atom, messages
-from heliograph.partisan.wire.messages import Disconnection, Message
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.hyparview import HyParView
+from heliograph.partisan._protocol.overlay.scamp import ScampConfig, ScampV1, ScampV2
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan._protocol.overlay.star import ClientServer, Static
+from heliograph.partisan._protocol.overlay.xbot import XBotConfig
+from heliograph.partisan._protocol.plumtree import Plumtree, PlumtreeConfig
+from heliograph.partisan.wire import Atom
+from heliograph.partisan.wire import _messages as messages
+from heliograph.partisan.wire._messages import Disconnection, Message
 from tests.partisan.protocol.overlay.support import node_spec
 from tests.support.message_cache import MessageCache
 

@@ -9,13 +9,13 @@ from collections.abc import Callable
 
 import pytest
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.history import LEAVING
-from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-from heliograph.partisan.simulator.graphs import components
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.history import LEAVING
+from heliograph.partisan._protocol.overlay.hyparview import HyParView
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan.simulator._graphs import components
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import Disconnect
+from heliograph.partisan.wire._messages import Disconnect
 from tests.partisan.protocol.overlay.support import node_spec
 from tests.partisan.protocol.support import SECOND_NS
 

@@ -5,10 +5,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol.overlay.history import LEAVING, NEVER, NodeHistory
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan._protocol.overlay.history import LEAVING, NEVER, NodeHistory
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import Disconnection
+from heliograph.partisan.wire._messages import Disconnection
 
 A, B = Atom("a"), Atom("b")
 

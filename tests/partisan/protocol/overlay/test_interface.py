@@ -3,10 +3,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.interface import Custom, Effect, Input, Overlay
+from heliograph.partisan import overlay as on
+from heliograph.partisan.overlay import Custom, Effect, Input, Overlay
 from heliograph.partisan.wire import Atom, NodeSpec, Term, decode, encode
-from heliograph.partisan.wire.messages import FORWARD, MANAGER, Unknown, parse
+from heliograph.partisan.wire._messages import FORWARD, MANAGER, Unknown, parse
 from tests.partisan.protocol.overlay.support import node_spec
 
 

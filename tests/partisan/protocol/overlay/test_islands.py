@@ -8,11 +8,11 @@ from typing import Any
 
 import pytest
 
-from heliograph.erlang.terms import term_map
-from heliograph.partisan.protocol.heliograph_marks import new_epoch, new_identity
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.hyparview import HIGH, HyParView
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
+from heliograph.erlang._terms import term_map
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.heliograph_marks import new_epoch, new_identity
+from heliograph.partisan._protocol.overlay.hyparview import HIGH, HyParView
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom, NodeSpec, Term
 from tests.partisan.protocol.overlay.support import (
     OverlayNetwork,

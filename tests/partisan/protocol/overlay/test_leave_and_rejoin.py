@@ -6,9 +6,9 @@ from __future__ import annotations
 import pytest
 
 from heliograph.partisan import ClientServer, HyParView, ScampConfig, ScampV1, ScampV2
-from heliograph.partisan.protocol import inputs
-from heliograph.partisan.protocol.inputs import TimerKey
-from heliograph.partisan.services.members import MembershipView
+from heliograph.partisan._protocol import inputs
+from heliograph.partisan._protocol.inputs import TimerKey
+from heliograph.partisan._services.members import MembershipView
 from heliograph.partisan.simulator import Network, NetworkConditions
 from tests.partisan.protocol.support import N1, N2, N3, S1, S2, S3, SECOND_NS, node_spec
 

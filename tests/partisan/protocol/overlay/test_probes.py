@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.hyparview import HIGH, HyParView
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.hyparview import HIGH, HyParView
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
 from heliograph.partisan.wire import Atom
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     Disconnection,
     NeighborAccepted,

@@ -10,10 +10,10 @@ from types import ModuleType
 
 import pytest
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.interface import Custom
+from heliograph.partisan import overlay as on
+from heliograph.partisan.overlay import Custom
 from heliograph.partisan.wire import Atom, Term, decode, encode
-from heliograph.partisan.wire.messages import parse
+from heliograph.partisan.wire._messages import parse
 from tests.partisan.protocol.overlay.support import OverlayNetwork, node_spec
 from tests.support.processes import run_python
 

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.partisan.protocol.overlay.sampling import draw
+from heliograph.partisan._protocol.overlay.sampling import draw
 
 
 @pytest.mark.medium

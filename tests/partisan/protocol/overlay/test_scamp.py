@@ -6,11 +6,11 @@ from typing import Any
 
 import pytest
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.scamp import ScampConfig, ScampV1, ScampV2
-from heliograph.partisan.simulator.graphs import components
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.scamp import ScampConfig, ScampV1, ScampV2
+from heliograph.partisan.simulator._graphs import components
 from heliograph.partisan.wire import Atom, TermMap, decode, encode
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     BootstrapRemoveSubscription,
     ForwardSubscription,

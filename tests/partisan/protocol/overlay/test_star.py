@@ -5,11 +5,11 @@ from typing import Literal
 
 import pytest
 
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.interface import Custom, Overlay
-from heliograph.partisan.protocol.overlay.star import ClientServer, Static
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.star import ClientServer, Static
+from heliograph.partisan.overlay import Custom, Overlay
 from heliograph.partisan.wire import Atom, TermMap, decode, encode
-from heliograph.partisan.wire.messages import Message, Ping
+from heliograph.partisan.wire._messages import Message, Ping
 from tests.partisan.protocol.overlay.support import neighbor_changes, node_spec, sent_messages
 from tests.partisan.protocol.support import SECOND_NS
 

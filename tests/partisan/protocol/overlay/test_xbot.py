@@ -6,14 +6,14 @@ from typing import Any
 
 import pytest
 
-from heliograph.partisan import managers
-from heliograph.partisan.protocol.overlay import interface as on
-from heliograph.partisan.protocol.overlay.hyparview import HyParView
-from heliograph.partisan.protocol.overlay.settings import HyParViewConfig
-from heliograph.partisan.protocol.overlay.xbot import XBotConfig
-from heliograph.partisan.protocol.overlay_core import Footing
+from heliograph.partisan import _managers as managers
+from heliograph.partisan import overlay as on
+from heliograph.partisan._protocol.overlay.hyparview import HyParView
+from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
+from heliograph.partisan._protocol.overlay.xbot import XBotConfig
+from heliograph.partisan._protocol.overlay_core import Footing
 from heliograph.partisan.wire import NodeSpec
-from heliograph.partisan.wire.messages import (
+from heliograph.partisan.wire._messages import (
     UNDEFINED,
     Optimization,
     OptimizationReply,

@@ -1,0 +1,39 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Print findings as `location: level: message` lines."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+if TYPE_CHECKING:
+    from heliograph._cli.output import Output
+
+_STYLES: Final = {
+    "error": "bold red",
+    "breaking": "bold red",
+    "warning": "yellow",
+    "additive": "green",
+}
+
+
+def strict_option(text: str) -> Callable[[Callable[..., Any]], Callable[..., Any]]:
+    """Return a `--strict` option with the given help text."""
+    return click.option("--strict", is_flag=True, help=text)
+
+
+def print_finding(output: Output, location: str, label: str, message: str) -> None:
+    """Print one finding. In a terminal, its level is colored."""
+    from heliograph._util.files.problems import single_line
+
+    location = single_line(location)
+    message = single_line(message)
+    if not output.rich:
+        output.line(f"{location}{label}: {message}")
+        return
+    from rich.text import Text
+
+    styled = Text.assemble((location, "bold"), (f"{label}: ", _STYLES.get(label, "cyan")), message)
+    output.show(styled)

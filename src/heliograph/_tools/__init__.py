@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Generators, checks, drafts and importers, which the commands and applications use."""

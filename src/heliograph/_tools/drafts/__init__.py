@@ -1,0 +1,2 @@
+# SPDX-License-Identifier: Apache-2.0
+"""New catalogs: a starter template, or a draft inferred from emitted events."""

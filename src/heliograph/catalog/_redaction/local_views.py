@@ -1,0 +1,88 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Redaction of what the live page stores and `heliograph collect` prints."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from heliograph._redaction import text_patterns as patterns
+from heliograph._redaction.url_redaction import HTTP_ROUTE, redacted_urls
+from heliograph._redaction.values import is_secret_field, redact_items, redact_text
+from heliograph.catalog._model import Document, EventSpec
+from heliograph.catalog._redaction.secret_routes import SecretRoutes
+
+if TYPE_CHECKING:
+
+    class Catalog(Protocol):
+        """The part of `heliograph.catalog.Catalog` that is used here. That class imports this."""
+
+        documents: tuple[Document, ...]
+        events: Mapping[str, EventSpec]
+
+
+# The keys of a span, log record or series that hold the application's data.
+_DATA_KEYS: Final = frozenset({"attributes", "body", "message", "name"})
+
+
+class Secrets:
+    """Redacts spans, log records and metric series before they are stored or printed.
+
+    Unlike the export's redaction, this also applies to declared fields, names and metric tags, and
+    it can't be turned off.
+
+    Args:
+        names: Additional attributes to omit, such as a catalog's sensitive ones, or a function
+            that returns them if they can still change.
+    """
+
+    def __init__(self, names: Iterable[str] | Callable[[], frozenset[str]] = ()) -> None:
+        self._name_source = names
+        self._sensitive_names = names() if callable(names) else frozenset(names)
+        self._routes = SecretRoutes()
+
+    def cleaned(self, made: Mapping[str, Any]) -> dict[str, Any]:
+        """Return a redacted copy of a span, log record or series from `panels.display_data`."""
+        if (
+            callable(self._name_source)
+            and not (names := self._name_source()) <= self._sensitive_names
+        ):
+            # Names are never removed, because the last spans arrive after their bridge shut down.
+            self._sensitive_names |= names
+        copy = {
+            key: self._redact_value(made[key]) if key in _DATA_KEYS else made[key] for key in made
+        }
+        if "events" in made:
+            copy["events"] = [self.cleaned(event) for event in made["events"]]
+        return copy
+
+    def without(self, attributes: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the attributes whose names are not secret, with their values redacted."""
+        self._routes.remember(attributes.get(HTTP_ROUTE))
+        return {
+            key: value if key == HTTP_ROUTE else self._redact_value(value)
+            for key, value in {**attributes, **redacted_urls(attributes)}.items()
+            if key not in self._sensitive_names and not is_secret_field(key, value)
+        }
+
+    def text(self, text: str) -> str:
+        """Return a string with the secrets in it redacted, and without color codes."""
+        return redact_text(self._routes.redact(patterns.strip_colors(text)))
+
+    def _redact_value(self, value: Any) -> Any:
+        """Redact a JSON-compatible value recursively."""
+        if isinstance(value, str):
+            return self.text(value)
+        if isinstance(value, dict):
+            return self.without(value)
+        return redact_items(value, self._redact_value) if isinstance(value, list) else value
+
+
+def sensitive_attributes(catalog: Catalog) -> frozenset[str]:
+    """Return the attribute names of a catalog's sensitive fields."""
+    return frozenset(
+        use.field.attribute
+        for event in catalog.events.values()
+        for use in (*event.measurements, *event.metadata)
+        if use.field.sensitive and use.field.attribute is not None
+    )

@@ -1,0 +1,79 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Authenticates the export with a credential provider, as OpenTelemetry's exporters do.
+
+A credential provider is an entry point that returns a `requests.Session` for HTTP, or
+`grpc.ChannelCredentials` for gRPC. Each sender calls it before its first request, so that a forked
+child doesn't share its parent's connections. A provider may depend on a token service, so its
+failures are treated as an outage, and the data stays queued.
+"""
+
+from __future__ import annotations
+
+from importlib import import_module
+from importlib.metadata import entry_points
+from typing import TYPE_CHECKING
+
+import requests
+
+from heliograph.otel._delivery.delivery_policy import ExportResult, ExportStatus
+from heliograph.otel._delivery.http_session import SessionClient
+from heliograph.otel._delivery.http_transport import HttpExporter
+from heliograph.otel._process.lazy_imports import import_lock
+from heliograph.otel._settings.configuration import CREDENTIAL_PROVIDER_GROUP, Destination, Signal
+
+if TYPE_CHECKING:
+    from heliograph.otel._delivery.grpc_transport import GrpcExporter
+
+
+class AuthenticatedExporter:
+    """Creates the protocol's exporter as soon as the credential provider succeeds."""
+
+    def __init__(self, signal: Signal, destination: Destination, user_agent: str) -> None:
+        self._signal: Signal = signal
+        self._destination = destination
+        self._user_agent = user_agent
+        self._exporter: GrpcExporter | HttpExporter | None = None
+        self._closed = False
+        if destination.protocol == "grpc":
+            # Imported now, because gRPC's fork hooks have to be registered before ours.
+            import_module("heliograph.otel._delivery.grpc_transport")
+
+    def export(self, request: bytes) -> ExportResult:
+        if self._exporter is None:
+            try:
+                self._exporter = self._create_exporter()
+            except Exception as failure:  # noqa: BLE001 - a provider may raise anything
+                name = self._destination.credential_provider
+                text = f"the credential provider {name!r} failed: {failure!r}"
+                return ExportResult(ExportStatus.RETRYABLE, "unreachable", text)
+            if self._closed:  # another thread called `close` while the provider was running
+                self._exporter.close()
+        return self._exporter.export(request)
+
+    def close(self) -> None:
+        self._closed = True
+        if self._exporter is not None:
+            self._exporter.close()
+
+    def _create_exporter(self) -> GrpcExporter | HttpExporter:
+        destination = self._destination
+        with import_lock:
+            providers = entry_points(group=CREDENTIAL_PROVIDER_GROUP)
+            provider = providers[str(destination.credential_provider)].load()
+        # The call may wait for a token service, so it must not hold up a fork.
+        credentials = provider()
+        if destination.protocol == "grpc":
+            import grpc
+
+            from heliograph.otel._delivery.grpc_transport import GrpcExporter
+
+            _check_type(credentials, grpc.ChannelCredentials)
+            return GrpcExporter(self._signal, destination, self._user_agent, credentials)
+        _check_type(credentials, requests.Session)
+        session = SessionClient(credentials, destination)
+        return HttpExporter(self._signal, destination, self._user_agent, session)
+
+
+def _check_type(credentials: object, expected: type) -> None:
+    if not isinstance(credentials, expected):
+        raise TypeError(f"expected a {expected.__name__}, got {type(credentials).__name__}")

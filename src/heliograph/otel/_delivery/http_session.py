@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Sends OTLP/HTTP requests through the `requests.Session` of a credential provider."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from io import BytesIO
+from typing import TYPE_CHECKING, Any
+
+import requests
+from urllib3 import HTTPResponse, exceptions
+
+from heliograph.otel._settings.variable_parsing import loopback_host
+
+if TYPE_CHECKING:
+    from heliograph.otel._settings.configuration import Destination
+
+
+class SessionClient:
+    """Adapts a `requests.Session` to the part of urllib3's interface that `HttpExporter` uses."""
+
+    def __init__(self, session: requests.Session, destination: Destination) -> None:
+        self._session = session
+        self._options: dict[str, Any] = {"allow_redirects": False}
+        if destination.certificate_file is not None:
+            self._options["verify"] = destination.certificate_file
+        if destination.secure and destination.client_certificate_file is not None:
+            files = destination.client_certificate_file, destination.client_key_file
+            self._options["cert"] = files
+        self._direct_host = loopback_host(destination.endpoint)
+
+    def urlopen(
+        self,
+        method: str,
+        url: str,
+        *,
+        body: bytes,
+        headers: Mapping[str, str],
+        timeout: float,
+        **_: object,
+    ) -> HTTPResponse:
+        """Send a request through the session, and raise what urllib3 would if that fails."""
+        try:
+            response = self._session.request(
+                method,
+                url,
+                data=body,
+                headers=dict(headers),
+                timeout=timeout,
+                # A proxy can't reach a collector on localhost.
+                proxies={"no_proxy": self._direct_host} if self._direct_host else None,
+                **self._options,
+            )
+        except requests.Timeout as failure:
+            raise TimeoutError from failure
+        except requests.exceptions.SSLError as failure:
+            raise exceptions.SSLError(failure) from failure
+        except requests.RequestException:
+            raise
+        except Exception as failure:  # noqa: BLE001 - such as a failure to refresh a token
+            raise ConnectionError(f"the credential provider failed: {failure!r}") from None
+        # The session has already decoded the body, so the original encoding and length don't apply.
+        relevant = {"content-type", "date", "retry-after"}
+        return HTTPResponse(
+            BytesIO(response.content),
+            {name: value for name, value in response.headers.items() if name.lower() in relevant},
+            response.status_code,
+            reason=response.reason,
+            preload_content=False,
+        )
+
+    def close(self) -> None:
+        """Close the session's connections."""
+        self._session.close()

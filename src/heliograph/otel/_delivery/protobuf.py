@@ -1,0 +1,315 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A fast protobuf encoder for OTLP spans and log records, and the fields that metrics share.
+
+The SDK's encoders create objects for every attribute, which takes several times as long. Even
+protobuf's generated classes, filled in place, are slower when attributes repeat from span to span,
+because this encoder caches them.
+
+The numeric literals here are field numbers from OTLP's protobuf definitions. Other libraries can
+set arbitrary values, so those that OTLP can't represent, such as integers beyond 64 bits, become
+strings.
+
+Spans and log records are redacted here, because every exporter and the disk buffer receive the
+result. See `heliograph.catalog._redaction.export_redaction`.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import lru_cache
+from typing import TYPE_CHECKING, Any, Final
+
+from opentelemetry.trace import SpanContext, SpanKind, StatusCode
+
+from heliograph._util.otlp_requests import field_header, message, varint
+from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.otel._recording.attributes import AttributeLimits, free_value
+from heliograph.otel._recording.current_span import SpanIds
+from heliograph.otel._recording.sdk_names import EventLogRecord
+
+if TYPE_CHECKING:
+    from heliograph.catalog._redaction.export_redaction import Redactor
+    from heliograph.otel._recording.sdk_names import ReadableLogRecord
+
+_INT64_LIMIT: Final = 2**63
+_LIMITS: Final = AttributeLimits()
+_ONLY_STRINGS: Final = {str}
+# Shorter strings are likely to repeat, so their encoding is cached.
+_MAX_CACHED_STRING_CHARS: Final = 100
+_MAX_SERVER_MESSAGE_CHARS: Final = 300
+# Span flags that indicate whether it is known if the parent is remote, and whether it is.
+_FLAG_HAS_IS_REMOTE: Final = 0x100
+FLAG_IS_REMOTE: Final = 0x200
+_fixed32: Final = struct.Struct("<I").pack
+_fixed64: Final = struct.Struct("<Q").pack
+_double: Final = struct.Struct("<d").pack
+# A span's fixed-size fields are packed together, for speed. A header is a tag and a length.
+_TRACE_ID_HEADER: Final = bytes([1 << 3 | 2, 16])
+_SPAN_ID_HEADER: Final = bytes([2 << 3 | 2, 8])
+_PARENT_ID_HEADER: Final = bytes([4 << 3 | 2, 8])
+_START_TIME_TAG: Final = 7 << 3 | 1
+_END_TIME_TAG: Final = 8 << 3 | 1
+_pack_span_ids: Final = struct.Struct(">2s16s2sQ").pack
+_pack_span_times: Final = struct.Struct("<BQBQ").pack
+# An unset status, and the flags of a span whose parent is not remote.
+_BASIC_TAIL: Final = message(15) + varint(16 << 3 | 5) + _fixed32(_FLAG_HAS_IS_REMOTE)
+
+
+def encode_spans(spans: Iterable[Any]) -> bytes:
+    """Encode an export request for spans, given in the form that the SDK's exporters receive."""
+    return _request(spans, _span)
+
+
+def encode_logs(records: Iterable[ReadableLogRecord]) -> bytes:
+    """Encode an export request for log records."""
+    return _request(records, _log_record)
+
+
+def _request(
+    items: Iterable[Any], encode: Callable[[Any, Redactor, _AttributeEncoder], bytes]
+) -> bytes:
+    redactor = current_redactor()
+    fields = _redacting_encoder(redactor)
+    # Group by identity, because comparing resources takes longer than encoding a span.
+    resources: dict[int, tuple[Any, dict[int, tuple[Any, list[bytes]]]]] = {}
+    for item in items:
+        resource, scope = item.resource, item.instrumentation_scope
+        _, scopes = resources.setdefault(id(resource), (resource, {}))
+        scopes.setdefault(id(scope), (scope, []))[1].append(
+            message(2, encode(item, redactor, fields))
+        )
+    return b"".join(
+        message(
+            1,
+            message(1, attribute_fields(1, resource.attributes)),
+            *(_scope(scope, encoded) for scope, encoded in scopes.values()),
+            string_field(3, resource.schema_url),
+        )
+        for resource, scopes in resources.values()
+    )
+
+
+def _scope(scope: Any, encoded: Iterable[bytes]) -> bytes:
+    if scope is None:
+        return message(2, message(1), *encoded)
+    fields = (
+        string_field(1, scope.name),
+        string_field(2, scope.version),
+        attribute_fields(3, scope.attributes),
+    )
+    return message(2, message(1, *fields), *encoded, string_field(3, scope.schema_url))
+
+
+def _span(span: Any, redactor: Redactor, fields: _AttributeEncoder) -> bytes:
+    # A fast path for our own spans, which saves reading properties and creating span contexts.
+    if issubclass(type(span), SpanIds) and span.has_only_basic_fields():
+        context, parent, state, tail = span, span.under, b"", _BASIC_TAIL
+    else:
+        context, parent, status = span.context, span.parent, span.status
+        state = _trace_state(context)
+        description = redactor.message(status.description)
+        tail = _rare_span_fields(span, redactor, fields) + _status(status.status_code, description)
+        tail += _flags(16, _remote_flags(parent))
+    start = span.start_time
+    end = max(start, span.end_time)  # the clock may have been set back
+    trace_id = context.trace_id.to_bytes(16)
+    return b"".join(
+        (
+            _pack_span_ids(_TRACE_ID_HEADER, trace_id, _SPAN_ID_HEADER, context.span_id),
+            state,
+            b"" if parent is None else _PARENT_ID_HEADER + parent.span_id.to_bytes(8),
+            _name_and_kind(span.name, span.kind),
+            _pack_span_times(_START_TIME_TAG, start, _END_TIME_TAG, end),
+            fields.encode(9, span.attributes),
+            tail,
+        )
+    )
+
+
+def _rare_span_fields(span: Any, redactor: Redactor, fields: _AttributeEncoder) -> bytes:
+    """Encode a span's events, links and dropped counts, which most spans don't have."""
+    has_dropped = span.dropped_attributes or span.dropped_events or span.dropped_links
+    if not (has_dropped or span.events or span.links):
+        return b""
+    return b"".join(
+        (
+            varint_field(10, span.dropped_attributes),
+            *(message(11, _event(event, redactor, fields)) for event in span.events),
+            varint_field(12, span.dropped_events),
+            *(message(13, _link(link, fields)) for link in span.links),
+            varint_field(14, span.dropped_links),
+        )
+    )
+
+
+@lru_cache(1024)
+def _name_and_kind(name: str, kind: SpanKind) -> bytes:
+    return string_field(5, name) + varint_field(6, kind.value + 1)
+
+
+@lru_cache(128)
+def _status(code: StatusCode, description: str | None) -> bytes:
+    return message(15, string_field(2, description), varint_field(3, code.value))
+
+
+def _event(event: Any, redactor: Redactor, fields: _AttributeEncoder) -> bytes:
+    return b"".join(
+        (
+            fixed64_field(1, event.timestamp),
+            string_field(2, redactor.message(event.name)),
+            fields.encode(3, event.attributes),
+            varint_field(4, event.dropped_attributes),
+        )
+    )
+
+
+def _link(link: Any, fields: _AttributeEncoder) -> bytes:
+    return b"".join(
+        (
+            _ids(1, link.context.trace_id, 2, link.context.span_id),
+            fields.encode(4, link.attributes),
+            varint_field(5, link.dropped_attributes),
+            _flags(6, _remote_flags(link.context)),
+        )
+    )
+
+
+def _log_record(item: ReadableLogRecord, redactor: Redactor, fields: _AttributeEncoder) -> bytes:
+    record = item.log_record
+    body = record.body if type(record) is EventLogRecord else redactor.message(record.body)
+    severity = record.severity_number
+    ids = _ids(9, record.trace_id, 10, record.span_id) if record.trace_id else b""
+    return b"".join(
+        (
+            fixed64_field(1, record.timestamp),
+            varint_field(2, 0 if severity is None else severity.value),
+            string_field(3, record.severity_text),
+            message(5, _value(body)),
+            fields.encode(6, record.attributes),
+            varint_field(7, item.dropped_attributes),
+            _flags(8, record.trace_flags),
+            ids,
+            fixed64_field(11, record.observed_timestamp),
+            string_field(12, record.event_name),
+        )
+    )
+
+
+# -- Fields ----------------------------------------------------------------------------------------
+
+
+def varint_field(number: int, value: int | None) -> bytes:
+    """Encode an unsigned integer, unless it is zero."""
+    return varint(number << 3) + varint(value) if value else b""
+
+
+def fixed64_field(number: int, value: int | None) -> bytes:
+    """Encode a timestamp or a count, unless it is zero."""
+    return varint(number << 3 | 1) + _fixed64(value) if value else b""
+
+
+@lru_cache(64)
+def _flags(number: int, flags: int | None) -> bytes:
+    return varint(number << 3 | 5) + _fixed32(flags) if flags else b""
+
+
+def _remote_flags(context: SpanContext | None) -> int:
+    return (
+        _FLAG_HAS_IS_REMOTE | FLAG_IS_REMOTE
+        if context is not None and context.is_remote
+        else _FLAG_HAS_IS_REMOTE
+    )
+
+
+def _ids(trace: int, trace_id: int, span: int, span_id: int) -> bytes:
+    return message(trace, trace_id.to_bytes(16)) + message(span, span_id.to_bytes(8))
+
+
+def _trace_state(context: SpanContext) -> bytes:
+    state = context.trace_state
+    if not state:
+        return b""
+    return string_field(3, ",".join(f"{key}={value}" for key, value in state.items()))
+
+
+def string_field(number: int, text: str | None) -> bytes:
+    """Encode a string, unless it is empty."""
+    return message(number, text.encode("utf-8", "backslashreplace")) if text else b""
+
+
+class _AttributeEncoder:
+    """Encodes attributes, after redacting them if it has a redactor."""
+
+    def __init__(self, redactor: Redactor | None = None) -> None:
+        # This is a closure, because it is faster than a method for the values that aren't cached.
+        def pair(number: int, key: str, value: Any) -> bytes:
+            if redactor is not None and key not in redactor.exempt:
+                value = redactor.attribute(key, value)
+            encoded = _value(value)
+            return _pair_header(number, key, len(encoded)) + encoded
+
+        self._pair = pair
+        # Most strings and integers repeat from span to span, such as a method, a port or a device.
+        self._cached_pair = lru_cache(2048)(pair)
+        # So do tuples of strings, such as the names of the values in each read from a device.
+        self._cached_string_tuple_pair = lru_cache(128)(pair)
+
+    def encode(self, number: int, attributes: Any) -> bytes:
+        """Encode each attribute as a `KeyValue` message."""
+        if not attributes:
+            return b""
+        encoded = []
+        cached_pair = self._cached_pair
+        pair: Callable[[int, str, Any], bytes]
+        # Iterating over the SDK's mappings is ten times slower than iterating over a copy.
+        for key, value in attributes.copy().items():
+            if type(value) is int or (type(value) is str and len(value) < _MAX_CACHED_STRING_CHARS):
+                pair = cached_pair
+            elif type(value) is tuple and set(map(type, value)) == _ONLY_STRINGS:
+                pair = self._cached_string_tuple_pair
+            else:
+                pair = self._pair
+            encoded.append(pair(number, key, value))
+        return b"".join(encoded)
+
+
+attribute_fields: Final = _AttributeEncoder().encode
+"""Encode attributes as they are, as for a metric or a resource."""
+_redacting_encoder: Final = lru_cache(1)(_AttributeEncoder)
+
+
+@lru_cache(2048)  # keys and sizes repeat, even where values don't
+def _pair_header(number: int, key: str, value_size: int) -> bytes:
+    """Encode the part of a `KeyValue` field that precedes the fields of its value."""
+    head = string_field(1, key) + field_header(2, value_size)
+    return field_header(number, len(head) + value_size) + head
+
+
+def _value(value: Any) -> bytes:
+    """Encode the fields of an `AnyValue` message."""
+    kind = type(value)
+    if kind is str:
+        return message(1, value.encode("utf-8", "backslashreplace"))
+    if kind is bool:
+        return b"\x10\x01" if value else b"\x10\x00"
+    if kind is int and -_INT64_LIMIT <= value < _INT64_LIMIT:
+        return b"\x18" + varint(value % 2**64)
+    if kind is float:
+        return b"\x21" + _double(value)
+    if value is None:
+        return b""
+    if isinstance(value, bytes):
+        return message(7, value)
+    if isinstance(value, Mapping):
+        entries = {str(key): element for key, element in value.items()}
+        return message(6, attribute_fields(1, entries))
+    if isinstance(value, Sequence) and not isinstance(value, str):
+        return message(5, *[message(1, _value(element)) for element in value])
+    return _value(free_value(value, _LIMITS))
+
+
+def format_server_message(text: str) -> str:
+    """Return a server's message as one short, printable line for the log."""
+    line = " ".join(text[:_MAX_SERVER_MESSAGE_CHARS].split()).rstrip(".")
+    return "".join(filter(str.isprintable, line))

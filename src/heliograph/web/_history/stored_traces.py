@@ -1,0 +1,104 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reads stored traces: their summaries for the lists, and their spans and logs for the details."""
+
+from __future__ import annotations
+
+import json
+import sqlite3
+from typing import Any, Final
+
+from heliograph.web._history.logged_exceptions import ERROR_SEVERITY, LOGGED_FAILURE
+from heliograph.web._history.outcomes import FAILED, IS_POSSIBLE_CAUSE
+from heliograph.web._history.packing import as_json, expand_outline, outline_spans, unpack_log
+from heliograph.web._panels import display_data
+
+_MAX_LOGS_PER_TRACE: Final = 500
+# The names of the result's columns are the keys of a summary.
+_SELECT_SUMMARIES: Final = f"""
+SELECT id, changed, name, errors, retries, count, kept, about, failure,
+    (SELECT group_concat(name || '=' || value, ' ') FROM request_field WHERE trace = trace.id)
+        AS fields,
+    {LOGGED_FAILURE} AS logged,
+    errors > 0 AND NOT {FAILED} AS handled,
+    {IS_POSSIBLE_CAUSE} AS possible_cause,
+    sender AS "from", start / 1000000 AS at, end - start AS took
+FROM trace"""
+_SELECT_LOGS: Final = f"""
+SELECT data FROM log WHERE id IN (
+    SELECT id FROM log WHERE trace = ?
+    ORDER BY severity >= {ERROR_SEVERITY} DESC, id DESC LIMIT {_MAX_LOGS_PER_TRACE}
+) ORDER BY id"""
+# Failed traces with more spans than the page displays. Traces of more than 50,000 spans are
+# excluded, so that they are only loaded into memory if someone opens them.
+_SELECT_LARGE_TRACES: Final = (
+    "SELECT id, count FROM trace WHERE changed = ? AND errors > 0 AND count BETWEEN 201 AND 50000"
+)
+
+
+def load_summaries(
+    connection: sqlite3.Connection, condition: str, *parameters: object
+) -> list[dict[str, Any]]:
+    """Return the summaries of the traces that an SQL `WHERE` clause selects."""
+    cursor = connection.execute(f"{_SELECT_SUMMARIES} WHERE {condition}", parameters)
+    keys = [name for name, *_ in cursor.description]
+    summaries = [dict(zip(keys, row, strict=True)) for row in cursor]
+    for summary in summaries:
+        summary["handled"] = bool(summary["handled"])
+        summary["possible_cause"] = bool(summary["possible_cause"])
+    return summaries
+
+
+def load_trace(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
+    """Return a trace with its spans and log records, or None if it is not stored.
+
+    If there are too many records, `logs` has the errors and the latest others. `log_count` and
+    `last_log_id` cover all of them.
+    """
+    trace = _load_displayed_spans(connection, trace_id)
+    summaries = load_summaries(connection, "id = ?", trace_id)
+    if trace is None or not summaries:
+        return None
+    for key in ("name", "about", "failure", "possible_cause", "logged"):
+        trace[key] = summaries[0][key]
+    trace["log_count"], trace["last_log_id"] = connection.execute(
+        "SELECT count(*), coalesce(max(id), 0) FROM log WHERE trace = ?", (trace_id,)
+    ).fetchone()
+    rows = connection.execute(_SELECT_LOGS, (trace_id,))
+    # Log records arrive in batches, one logger at a time, so they may be out of order.
+    trace["logs"] = sorted((unpack_log(data) for (data,) in rows), key=lambda log: log["at"])
+    return trace
+
+
+def has_possible_cause(connection: sqlite3.Connection, trace_id: str) -> bool:
+    """Return whether a trace's failure is only a guess at its cause."""
+    query = f"SELECT 1 FROM trace WHERE id = ? AND {IS_POSSIBLE_CAUSE}"
+    return connection.execute(query, (trace_id,)).fetchone() is not None
+
+
+def find_large_failures(connection: sqlite3.Connection, changed: int) -> list[tuple[str, int]]:
+    """Return the ID and span count of the large failed traces that have a change number."""
+    return connection.execute(_SELECT_LARGE_TRACES, (changed,)).fetchall()
+
+
+def cache_displayed_spans(connection: sqlite3.Connection, trace_id: str, span_count: int) -> None:
+    """Cache the collapsed view of a large trace, unless it has grown beyond `span_count`."""
+    connection.execute(
+        "INSERT OR REPLACE INTO folded SELECT id, count, ? FROM trace WHERE id = ? AND count = ?",
+        (as_json(_load_displayed_spans(connection, trace_id)), trace_id, span_count),
+    )
+
+
+def _load_displayed_spans(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
+    """Load a trace with the spans that the page displays, or return None if it is not stored."""
+    cached = connection.execute(
+        "SELECT data FROM folded JOIN trace ON id = folded.trace"
+        " WHERE id = ? AND folded.count = trace.count",
+        (trace_id,),
+    ).fetchone()
+    if cached is not None:
+        return dict(json.loads(cached[0]))
+    chunks = connection.execute(
+        "SELECT data FROM spans WHERE trace = ? ORDER BY id", (trace_id,)
+    ).fetchall()
+    spans = {span["id"]: span for (data,) in chunks for span in outline_spans(data)}
+    return display_data.trace(trace_id, spans.values(), expand_outline) if spans else None
