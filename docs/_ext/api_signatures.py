@@ -18,6 +18,7 @@ UNLISTED = {
     "ImpossibleValueError": {"again"},
     "Network": {"chance"},
     "PollGroup": {"follows"},
+    "AttributeLimits": {"messages"},
     "Receiver": {"intake"},
     "SimulatedNode": {"core", "judged", "persisted"},
     "UndecodedError": {"again"},

@@ -9,6 +9,8 @@ from __future__ import annotations
 import ast
 import inspect
 import pkgutil
+import re
+from annotationlib import Format
 from collections.abc import Iterable
 from contextlib import suppress
 from importlib import import_module
@@ -29,6 +31,7 @@ NAMED_ALIASES = {
     "Seconds": "heliograph.partisan._limits",
     "Term": "heliograph.erlang",
 }
+PUBLIC_CLASS = re.compile(r"^@set_module\(.*?^class (\w+)", re.MULTILINE | re.DOTALL)
 
 
 def resolve_types(_app: Sphinx) -> None:
@@ -38,6 +41,8 @@ def resolve_types(_app: Sphinx) -> None:
     pending = dict(modules)
     for name in modules:
         run_type_checking_blocks(name, pending)
+    for module in modules.values():
+        restore_classes(module)
 
     for name, module_name in NAMED_ALIASES.items():
         # The alias's own entry needs the original, where it is defined and where it is listed.
@@ -58,6 +63,14 @@ def resolve_types(_app: Sphinx) -> None:
                 namespace = vars(module) | {name: Any}  # an alias may be recursive
                 with suppress(NameError, TypeError):
                     rebind(name, alias, get_type_hints(holder, namespace)[name], modules.values())
+
+
+def restore_classes(module: ModuleType) -> None:
+    """Undo `set_module`, because autodoc reads attributes' docstrings from a class's module."""
+    for name in PUBLIC_CLASS.findall(inspect.getsource(module)):
+        cls = getattr(module, name)
+        cls.__annotations__ = inspect.get_annotations(cls, format=Format.STRING)
+        cls.__module__ = module.__name__
 
 
 def rebind(name: str, old: object, new: object, modules: Iterable[ModuleType]) -> None:

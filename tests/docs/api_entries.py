@@ -26,6 +26,12 @@ def list_entries(*pages: Path) -> list[str]:
     return entries
 
 
+def list_public_modules() -> list[str]:
+    """Return the modules in the table on the reference's first page."""
+    rows = re.findall(r"(?m)^\| (`.*?) \|", (REFERENCE / "api" / "index.md").read_text("utf-8"))
+    return re.findall(r"`(heliograph[\w.]*)`", " ".join(rows))
+
+
 def resolve_entry(entry: str) -> object:
     """Return the object that an entry documents."""
     module_name, _, name = entry.rpartition(".")

@@ -6,14 +6,14 @@ from __future__ import annotations
 import importlib
 import inspect
 import re
-from pathlib import Path
 
 import pytest
 
-import heliograph
-from tests.docs.api_entries import API_PAGES, list_entries, resolve_entry
+from tests.docs.api_entries import API_PAGES, list_entries, list_public_modules, resolve_entry
+from tests.support.processes import REPOSITORY
 
 ENTRIES = list_entries(*API_PAGES)
+MAX_PUBLIC_MODULES = 50
 
 # The modules that most users import from, and their exports that the reference omits.
 UNLISTED = {
@@ -37,21 +37,31 @@ def find_unlisted(module_name: str) -> dict[str, object]:
     return {name: value for name, value in exports.items() if id(value) not in documented}
 
 
-def test_every_public_top_level_module_has_a_page():
-    # These are re-exported by the core, or documented on the pages for events and commands.
-    elsewhere = {"spans", "telemetry", "propagation", "values", "events", "cli", "plain"}
-    elsewhere.add("otel_context")  # an entry point, which an environment variable selects
-    public = {
-        f"heliograph.{path.stem}"
-        for path in Path(heliograph.__file__).parent.iterdir()
-        if not path.name.startswith("_")
-        and (path.suffix == ".py" or (path / "__init__.py").exists())
-        and path.stem not in elsewhere
-    }
+def test_reference_lists_exactly_the_modules_without_an_underscore():
+    source = REPOSITORY / "src"
+    paths = [file.relative_to(source).with_suffix("") for file in source.rglob("*.py")]
+    modules = {".".join(path.parts).removesuffix(".__init__") for path in paths}
+    public = [module for module in modules if "._" not in module]
 
-    documented = {".".join(entry.split(".")[:2]) for entry in ENTRIES}
+    assert sorted(list_public_modules()) == sorted(public)
+    assert {entry.rpartition(".")[0] for entry in ENTRIES} <= set(public)
+    assert len(public) <= MAX_PUBLIC_MODULES
 
-    assert public <= documented
+
+def test_only_the_first_private_segment_has_an_underscore():
+    source = REPOSITORY / "src"
+    files = [file.relative_to(source).as_posix() for file in source.rglob("*.py")]
+
+    assert [file for file in files if len(re.findall("/_[a-z]", file)) > 1] == []
+
+
+@pytest.mark.medium
+def test_guides_and_examples_only_import_public_modules():
+    files = [REPOSITORY / "README.md", *(REPOSITORY / "examples").rglob("*.py")]
+    files += (REPOSITORY / "docs").rglob("*.md")
+    private_import = re.compile(r"(from|import) heliograph(\.\w+)*(\.| import )_[a-z]")
+
+    assert [file for file in files if private_import.search(file.read_text("utf-8"))] == []
 
 
 @pytest.mark.parametrize("module_name", UNLISTED)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A catalog can still refer to a renamed exception by its former name."""
+"""A catalog can still refer to a renamed or moved exception by its former name."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from heliograph import Telemetry
+from heliograph import HandlerNotFoundError, Telemetry
 from heliograph.catalog import load
-from heliograph.modboss import CodecInputError, WriteMismatchError
+from heliograph.modboss import CodecInputError, VerifyError, WriteMismatchError
 
 CATALOG = """
 catalog: plant
@@ -27,6 +27,8 @@ spans:
     [
         ("heliograph.modboss.faults.OtherValueError", WriteMismatchError("clamped", 70, 60)),
         ("heliograph.modboss.errors.NotAValueError", CodecInputError("not a number")),
+        ("heliograph.modboss.engine.verification.VerifyError", VerifyError("Boiler", {})),
+        ("heliograph._argument_checks.HandlerNotFoundError", HandlerNotFoundError("audit")),
     ],
 )
 def test_expected_exception_matches_under_its_former_name(

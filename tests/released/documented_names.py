@@ -17,7 +17,7 @@ import functools
 import inspect
 import itertools
 import re
-import textwrap
+import sys
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
@@ -144,9 +144,8 @@ def _find_members_with_docstring(owner: type) -> set[str]:
 @functools.cache
 def _find_attributes(owner: type) -> list[tuple[str, bool]]:
     """Return each attribute that a class or its methods assign, and whether a docstring follows."""
-    try:
-        [definition] = ast.parse(textwrap.dedent(inspect.getsource(owner))).body
-    except OSError:  # the class was created at runtime
+    definition = _find_definition(owner)
+    if definition is None:  # the class was created at runtime
         return []
     attributes = []
     for node in ast.walk(definition):
@@ -161,6 +160,18 @@ def _find_attributes(owner: type) -> list[tuple[str, bool]]:
             if match := re.fullmatch(rf"{prefix}(\w+)", ast.unparse(target)):
                 attributes.append((match[1], _is_docstring(following)))
     return attributes
+
+
+def _find_definition(owner: type) -> ast.ClassDef | None:
+    """Return a class's statement, which for a public class is not in its `__module__`."""
+    for name, module in list(sys.modules.items()):
+        if name.startswith("heliograph") and vars(module).get(owner.__name__) is owner:
+            source = inspect.getsource(module)
+            if f"class {owner.__name__}" in source:
+                for node in ast.parse(source).body:
+                    if isinstance(node, ast.ClassDef) and node.name == owner.__name__:
+                        return node
+    return None
 
 
 def _is_docstring(statement: ast.stmt | None) -> bool:

@@ -18,10 +18,7 @@ MODULES = [
     *(info.name for info in MODULE_INFOS if not info.name.endswith("__main__")),
 ]
 PACKAGES = ["heliograph", *(info.name for info in MODULE_INFOS if info.ispkg)]
-# Users import from these; the modules inside a package are internal.
-PUBLIC = [
-    name for name in MODULES if "._" not in name and (name.count(".") < 2 or name in PACKAGES)
-]
+PUBLIC = [name for name in MODULES if "._" not in name]
 
 
 def public(name: str) -> dict[str, object]:

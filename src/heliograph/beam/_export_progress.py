@@ -5,9 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from heliograph._util.public_classes import set_module
+
 __all__ = ["Progress"]
 
 
+@set_module("heliograph.beam")
 class Progress:
     """Lets the node count the events that would be lost if the exporter were killed.
 

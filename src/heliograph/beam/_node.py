@@ -25,6 +25,7 @@ from heliograph import Telemetry
 from heliograph._argument_checks import NameOrHandle, resolve_events
 from heliograph._core.handlers import is_metrics_handler
 from heliograph._util.flags import parse_flag_argument
+from heliograph._util.public_classes import set_module
 from heliograph.beam._catalogs import Catalogs, load, running, select
 from heliograph.beam._connection_interface import BeamConnection
 from heliograph.beam._event_names import dotted_name
@@ -55,6 +56,7 @@ _ECTO_QUERY_SPAN: Final = "ecto.query"
 """The span for Ecto queries. Each repository emits it under a different event name."""
 
 
+@set_module("heliograph.beam")
 class SeenEvent(NamedTuple):
     """Statistics for one event on a node."""
 
@@ -64,6 +66,7 @@ class SeenEvent(NamedTuple):
     """How many times the event was emitted during the sampling period."""
 
 
+@set_module("heliograph.beam")
 class Node:
     """A connected node, as yielded by `connect` and `through`.
 

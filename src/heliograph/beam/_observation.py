@@ -14,6 +14,7 @@ from typing import Final
 import anyio
 
 from heliograph import Telemetry
+from heliograph._util.public_classes import set_module
 from heliograph.beam._connection_interface import BeamConnection
 from heliograph.beam._event_plan import Plan
 from heliograph.beam._export_progress import Progress
@@ -32,6 +33,7 @@ _EXIT_GRACE_PERIOD_S: Final = 60.0
 taken over the work."""
 
 
+@set_module("heliograph.beam")
 class Observation:
     """An active subscription to a node's events, as yielded by `Node.events`.
 

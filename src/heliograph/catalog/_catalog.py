@@ -21,6 +21,7 @@ from heliograph._core.declared_catalogs import declares
 from heliograph._core.protocols import Handler, OnFailure
 from heliograph._util.deferred_types import defer_import
 from heliograph._util.files.problems import FileProblem, FileProblems
+from heliograph._util.public_classes import set_module
 from heliograph.catalog._conformance import Conformance, Mode, enforce
 from heliograph.catalog._discovery.standalone_catalogs import find_embedded
 from heliograph.catalog._mapping.exported import sensitive_keys
@@ -57,6 +58,7 @@ class AttachedEvents(tuple[str, ...]):  # noqa: SLOT001 - a tuple's subclass can
         return tuple, (tuple(self),)  # a handler may not be picklable
 
 
+@set_module("heliograph.catalog")
 class Catalog:
     """The merged events, spans and metrics of one or more catalog files, in declaration order.
 

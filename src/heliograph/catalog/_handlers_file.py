@@ -47,6 +47,7 @@ from heliograph._util.files.scalar_shapes import (
     ValidatedValue,
 )
 from heliograph._util.files.shapes import Either, Key, ListOf, Record, check_file
+from heliograph._util.public_classes import set_module
 from heliograph.catalog._catalog import Catalog
 from heliograph.catalog._find import is_path, load, with_namespaces
 from heliograph.catalog.errors import CatalogError, ConfigError, PatternError
@@ -106,6 +107,7 @@ HANDLERS: Final = Record(
 """The schema of a handler config file."""
 
 
+@set_module("heliograph.catalog")
 class Attachment:
     """The handlers attached from a config file. Usable as a context manager that detaches them.
 

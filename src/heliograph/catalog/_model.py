@@ -19,6 +19,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 
 from heliograph._argument_checks import EventHandle, resolve_event
 from heliograph._util.files.problems import FileProblem, Where
+from heliograph._util.public_classes import set_module
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT
 
 Stability: TypeAlias = Literal["development", "alpha", "beta", "release_candidate", "stable"]
@@ -61,6 +62,7 @@ TYPES: Final = (
 """All valid field types."""
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class Deprecation:
     """A deprecation notice, optionally naming the replacement."""
@@ -69,6 +71,7 @@ class Deprecation:
     note: str | None = None
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class ErlangField:
     """How an observed Erlang or Elixir node emits a field, where that differs from Python."""
@@ -83,6 +86,7 @@ class ErlangField:
     """The only type of term that leaves the node, or None for any type."""
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class FieldSpec:
     """A measurement or metadata field, declared once and referenced by name."""
@@ -121,6 +125,7 @@ class FieldSpec:
     """Whether the catalog specifies `attribute: none`, as opposed to the type having none."""
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class Use:
     """An event's reference to a field, either required or optional."""
@@ -134,6 +139,7 @@ class Use:
         return self.field.key
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class EventSpec:
     """The declaration of a point-in-time event, or of one of a span's three events."""
@@ -168,6 +174,7 @@ class EventSpec:
         return self.deprecated.renamed_to if self.deprecated is not None else None
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class ErlangEnding:
     """An event that ends a span on an observed node if the span is still open."""
@@ -181,6 +188,7 @@ class ErlangEnding:
     """Constant values for the fields of the end event."""
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class ErlangSpan:
     """How a span's events on an observed node differ from a balanced, nested pair."""
@@ -192,6 +200,7 @@ class ErlangSpan:
     """Whether the span is never a parent, and is only exported inside another span."""
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class Schedule:
     """How often a job is expected to succeed. Durations are in Prometheus's format."""
@@ -212,6 +221,7 @@ class Schedule:
         return {condition.field.key: str(condition.values[0]) for condition in self.keep}
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class SpanSpec:
     """The declaration of a span, which emits `NAME.start`, then `NAME.stop` or `NAME.exception`."""
@@ -242,6 +252,7 @@ class SpanSpec:
         return (self.start, self.stop, self.exception)
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class Condition:
     """A filter that selects a metric's events by the value of one metadata field.
@@ -253,6 +264,7 @@ class Condition:
     values: tuple[str | int | float | bool, ...]
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class Alert:
     """An alerting rule for a metric."""
@@ -286,6 +298,7 @@ class Alert:
         return self.when or ("high" if self.above else "low")
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class MetricSpec:
     """The declaration of a metric, which aggregates one measurement of events, grouped by tags."""
@@ -369,6 +382,7 @@ class UnsafeDeclaration(NamedTuple):
     problem: FileProblem
 
 
+@set_module("heliograph.catalog")
 @dataclass(frozen=True, slots=True)
 class Document:
     """The validated contents of one catalog file."""

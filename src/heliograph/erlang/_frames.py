@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from struct import Struct
 from typing import Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.erlang.errors import EncodeError, FrameError
 
 __all__ = ["FRAME_LIMIT", "FrameReader", "frame"]
@@ -32,6 +33,7 @@ def frame(payload: bytes) -> bytes:
     return _pack(size) + payload
 
 
+@set_module("heliograph.erlang")
 class FrameReader:
     """Splits a byte stream into frames.
 

@@ -6,9 +6,12 @@ from __future__ import annotations
 from dataclasses import dataclass, fields
 from typing import Final
 
+from heliograph._util.public_classes import set_module
+
 __all__ = ["DEFAULT_LIMITS", "Limits"]
 
 
+@set_module("heliograph.erlang")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Limits:
     """Limits on the size of a decoded term. Exceeding one raises `DecodeError`.

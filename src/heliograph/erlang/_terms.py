@@ -25,6 +25,8 @@ from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, Se
 from dataclasses import dataclass, fields
 from typing import Any, TypeAlias, dataclass_transform
 
+from heliograph._util.public_classes import set_module
+
 __all__ = [
     "Atom",
     "BitString",
@@ -46,6 +48,7 @@ Term: TypeAlias = object
 """Any of the types in the table above. A peer can send any of them, so check the type first."""
 
 
+@set_module("heliograph.erlang")
 class Atom(str):
     """An Erlang atom.
 
@@ -67,6 +70,7 @@ def value[Kind: Any](kind: type[Kind]) -> type[Kind]:
     return dataclass(slots=True, unsafe_hash=True)(kind)
 
 
+@set_module("heliograph.erlang")
 @value
 class ImproperList:
     """A list whose tail is not a list: `[1, 2 | Tail]`.
@@ -86,6 +90,7 @@ class ImproperList:
             )
 
 
+@set_module("heliograph.erlang")
 @value
 class BitString:
     """A bit string whose length is not a multiple of 8: `<<1, 2:4>>`."""
@@ -104,6 +109,7 @@ class BitString:
             object.__setattr__(self, "data", self.data[:-1] + bytes([last]))
 
 
+@set_module("heliograph.erlang")
 @value
 class Pid:
     """A process identifier."""
@@ -114,6 +120,7 @@ class Pid:
     creation: int
 
 
+@set_module("heliograph.erlang")
 @value
 class Reference:
     """A reference, as returned by `make_ref()`. `words` is ordered least significant first."""
@@ -123,6 +130,7 @@ class Reference:
     words: tuple[int, ...]
 
 
+@set_module("heliograph.erlang")
 @value
 class Port:
     """A port identifier."""
@@ -132,6 +140,7 @@ class Port:
     creation: int
 
 
+@set_module("heliograph.erlang")
 @value
 class Export:
     """An external fun, which refers to a function by name: `fun lists:map/2`."""
@@ -141,6 +150,7 @@ class Export:
     arity: int
 
 
+@set_module("heliograph.erlang")
 @value
 class Fun:
     """An Erlang closure. Python can't call it, but can pass it on unchanged."""
@@ -152,6 +162,7 @@ class Fun:
     """The encoded fun, starting at its tag."""
 
 
+@set_module("heliograph.erlang")
 @value
 class Record:
     """A native record: `#shop:order{id = 7}`. A traditional record is a `tuple` instead.
@@ -167,6 +178,7 @@ class Record:
     """Whether modules other than `module` may access the fields."""
 
 
+@set_module("heliograph.erlang")
 class TermMap(Mapping[Term, Term]):
     """An insertion-ordered map that compares keys as Erlang does.
 

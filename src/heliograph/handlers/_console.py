@@ -13,6 +13,7 @@ from typing import Any, Final, Literal, TextIO
 from heliograph import Error
 from heliograph._core.spans import SPAN_CONTEXT, now
 from heliograph._plain import Limits, pairs, plain, rendered
+from heliograph._util.public_classes import set_module
 from heliograph.handlers._catalog_traits import CatalogLike, TraitResolver, Traits
 from heliograph.handlers._handler_options import HandlerCache
 from heliograph.handlers._readable_values import format_fields
@@ -42,6 +43,7 @@ _open_spans: ContextVar[tuple[tuple[object, Hashable], ...]] = ContextVar(
 )
 
 
+@set_module("heliograph.handlers")
 class Console:
     """A handler that prints each event on one line, wrapping it if the terminal is too narrow.
 

@@ -31,6 +31,7 @@ from typing import Any, Final, Literal, Self, TypeAlias
 from heliograph import Event, Telemetry, default
 from heliograph._core.spans import now
 from heliograph._plain import NARROW, WIDE, pairs, plain
+from heliograph._util.public_classes import set_module
 from heliograph.events import (
     JSONLINES_DROPPED,
     JsonlinesDroppedMeasurements,
@@ -62,6 +63,7 @@ _logger: Final = logging.getLogger("heliograph")
 _writers: Final[weakref.WeakSet[JsonLines]] = weakref.WeakSet()
 
 
+@set_module("heliograph.handlers")
 class JsonLines:
     """A handler that appends each event to a file as a line of JSON.
 

@@ -10,6 +10,7 @@ from types import FrameType
 from typing import Any, Final
 
 from heliograph._plain import pairs, rendered
+from heliograph._util.public_classes import set_module
 from heliograph.handlers._catalog_traits import CatalogLike, TraitResolver
 from heliograph.handlers._handler_options import HandlerCache
 from heliograph.handlers._readable_values import format_fields
@@ -40,6 +41,7 @@ _SKIPPED_PACKAGES: Final = {
 _HIDDEN_KEYS: Final = frozenset({"monotonic_time", "system_time", "stacktrace"})
 
 
+@set_module("heliograph.handlers")
 class LogLine:
     """A handler that logs each event as one line of `key=value` pairs.
 

@@ -29,6 +29,7 @@ from heliograph._core.policy import record as policy_record
 from heliograph._core.protocols import Handler
 from heliograph._util.deferred_types import defer_import
 from heliograph._util.forks.locks import hold_during_fork
+from heliograph._util.public_classes import set_module
 from heliograph.catalog._mapping.exported import OtelInstrument
 from heliograph.metrics._aggregators import Aggregator
 from heliograph.metrics._child_processes import ChildProcesses
@@ -88,6 +89,7 @@ class Scrape(NamedTuple):
     """The scope and name of the absent metrics that may have totals, or None if any may."""
 
 
+@set_module("heliograph.metrics")
 class Aggregate:
     """Aggregates metrics exactly and in bounded memory.
 

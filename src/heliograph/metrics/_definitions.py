@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from fractions import Fraction
 from typing import Any, Final, Literal, TypeAlias
 
+from heliograph._util.public_classes import set_module
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT, DEFAULT_BUCKETS
 from heliograph.catalog._model import Combination, Instrument
 
@@ -22,6 +23,7 @@ Tagging: TypeAlias = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 EventFilter: TypeAlias = Mapping[str, Any] | Predicate
 
 
+@set_module("heliograph.metrics")
 @dataclass(frozen=True, slots=True)
 class Scope:
     """The library that a metric belongs to: OpenTelemetry's instrumentation scope."""
@@ -35,6 +37,7 @@ NO_SCOPE: Final = Scope("heliograph.metrics")
 """The scope of metrics that no catalog declares."""
 
 
+@set_module("heliograph.metrics")
 @dataclass(frozen=True, slots=True)
 class Tag:
     """A metadata key used as a metric attribute. Each of its values creates a separate series."""
@@ -48,6 +51,7 @@ class Tag:
     """Whether every event carries the key. If it is absent, the attribute is omitted."""
 
 
+@set_module("heliograph.metrics")
 @dataclass(frozen=True, slots=True)
 class Condition:
     """A filter condition: the metadata value under `key` must be one of `values`."""
@@ -56,6 +60,7 @@ class Condition:
     values: tuple[str | int | float | bool, ...]
 
 
+@set_module("heliograph.metrics")
 @dataclass(frozen=True, slots=True, eq=False)
 class Definition:
     """A metric: an instrument that aggregates one measurement of some events, split by tags.

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, Literal, TypeAlias
 
+from heliograph._util.public_classes import set_module
 from heliograph.catalog._model import Instrument
 from heliograph.metrics._definitions import Definition, Scope
 
@@ -65,6 +66,7 @@ def _warn_of_omitted_metric(metric_name: str, error_type: str) -> None:
 # Points are not frozen, because a scrape creates thousands and frozen dataclasses are much slower.
 
 
+@set_module("heliograph.metrics")
 @dataclass(slots=True)
 class Exemplar:
     """A sample observation of a data point, with the span in which it was recorded."""
@@ -77,6 +79,7 @@ class Exemplar:
     """The tags that the point itself lacks because its series overflowed."""
 
 
+@set_module("heliograph.metrics")
 @dataclass(slots=True)
 class NumberPoint:
     """A count, a sum or a last value."""
@@ -89,6 +92,7 @@ class NumberPoint:
     exemplars: tuple[Exemplar, ...] = ()
 
 
+@set_module("heliograph.metrics")
 @dataclass(slots=True)
 class HistogramPoint:
     """A distribution in buckets with explicit bounds."""
@@ -107,6 +111,7 @@ class HistogramPoint:
     exemplars: tuple[Exemplar, ...] = ()
 
 
+@set_module("heliograph.metrics")
 @dataclass(slots=True)
 class ExponentialPoint:
     """A distribution in base-2 exponential buckets.
@@ -132,6 +137,7 @@ class ExponentialPoint:
 Point: TypeAlias = NumberPoint | HistogramPoint | ExponentialPoint
 
 
+@set_module("heliograph.metrics")
 @dataclass(frozen=True, slots=True)
 class MetricPoints:
     """One metric with all its points at the time of a collection."""

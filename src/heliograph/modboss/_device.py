@@ -37,6 +37,7 @@ from typing import (
 from heliograph import EMPTY
 from heliograph._util.async_waiting import sleep
 from heliograph._util.keyword_hints import suggest_keywords
+from heliograph._util.public_classes import set_module
 from heliograph.modboss import _operations as operations
 from heliograph.modboss._engine.attempts import run_without_loop
 from heliograph.modboss._engine.operation_options import MaxGap, OnDecodeError, OnRefusal
@@ -294,6 +295,7 @@ def _has_swapped_bytes(codec: object) -> bool:
     return isinstance(codec, Number) and codec.order.byte_order == "little"
 
 
+@set_module("heliograph.modboss")
 class AsyncDevice(_DeviceBase[S]):
     """An async client that reads and writes one Modbus device by mapping name.
 
@@ -485,6 +487,7 @@ class _BlockingView(NamedTuple):
     read_with_defaults: Callable[[type[Schema], Name | Iterable[Name]], Any]
 
 
+@set_module("heliograph.modboss")
 @copy_args_doc(AsyncDevice)
 class Device(_DeviceBase[S]):
     """A synchronous client that reads and writes one Modbus device by mapping name.

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 from typing import Self
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._links.late_responses import WAIT_BEFORE_CLOSE_S
 from heliograph.modboss._links.loop_thread import (
     is_asyncio_running,
@@ -33,6 +34,7 @@ from heliograph.modboss.faults import LinkClosedError
 __all__ = ["Link", "Terms"]
 
 
+@set_module("heliograph.modboss")
 class Link(RequestQueue):
     """A Modbus connection shared by all the units behind it.
 

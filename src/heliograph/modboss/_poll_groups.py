@@ -11,11 +11,13 @@ from operator import ne
 from typing import Any
 
 from heliograph import EMPTY
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._device import AsyncDevice
 from heliograph.modboss._schemas.device_values import Reading
 from heliograph.modboss.errors import RefusedError, UndecodedError
 
 
+@set_module("heliograph.modboss")
 @dataclass(slots=True)
 class Update:
     """The changes in one poll group since the consumer's previous update.
@@ -57,6 +59,7 @@ class Update:
         return self.times.get(name, self.at)
 
 
+@set_module("heliograph.modboss")
 @dataclass(slots=True, eq=False)
 class PollGroup:
     """Mappings of one device that are polled together. Created by `Polling.add`.

@@ -29,6 +29,7 @@ from typing import Any, Final, Self, Unpack
 from heliograph import EMPTY, Error, Ok
 from heliograph._util.background import background_context
 from heliograph._util.backoff import exponential_backoff
+from heliograph._util.public_classes import set_module
 from heliograph._util.randomness import rng
 from heliograph.modboss._device import AsyncDevice, Device
 from heliograph.modboss._engine.planner import planner_of
@@ -72,6 +73,7 @@ _TURN_JITTER_S: Final = (0.002, 0.02)
 _OK: Final = Ok(None)
 
 
+@set_module("heliograph.modboss")
 class Polling:
     """Polls groups of mappings on many devices, each at its own interval.
 

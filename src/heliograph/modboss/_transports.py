@@ -27,6 +27,7 @@ from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
 from heliograph._util.files.problems import did_you_mean
 from heliograph._util.hosts import format_address, is_host
+from heliograph._util.public_classes import annotation_of, set_module
 from heliograph.modboss._timing import (
     DEFAULT_TIMEOUT,
     INTER_FRAME_DELAY_CHARS,
@@ -102,6 +103,7 @@ class _NetworkTransport(_TransportBase):
         return self.host, self.port
 
 
+@set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class Tcp(_NetworkTransport):
     """Modbus/TCP.
@@ -128,6 +130,7 @@ class Tcp(_NetworkTransport):
         return _format_url("tcp", self.host, self.port)
 
 
+@set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class Tls(_NetworkTransport):
     """Modbus/TCP Security: Modbus/TCP over TLS with mutual authentication.
@@ -196,6 +199,7 @@ class Tls(_NetworkTransport):
         return _format_url("tls", self.host, self.port)
 
 
+@set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class Udp(_NetworkTransport):
     """Modbus over UDP, with MBAP or serial framing.
@@ -221,6 +225,7 @@ class Udp(_NetworkTransport):
         return _format_url("udp", self.host, self.port)
 
 
+@set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class RtuOverTcp(_NetworkTransport):
     """Serial frames tunneled over TCP, as used by transparent serial device servers.
@@ -260,6 +265,7 @@ def with_other_framing(transport: object) -> Tcp | RtuOverTcp | None:
     return None
 
 
+@set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class Serial(_TransportBase):
     """A serial line, such as RS-485, in RTU or ASCII mode.
@@ -396,7 +402,7 @@ def transport_from_url(url: str, port: int | None = None) -> Transport:
             values["port"] = url_port
     if kind is Tls and "ca=" in parts.query.split("&"):
         options.setdefault("ca", "")  # `parse_qsl` omits an empty value
-    types = {option.name: option.type for option in fields(kind)}
+    types = {option.name: annotation_of(option) for option in fields(kind)}
     for name, text in options.items():
         if name not in types or name in values or name in _NOT_IN_URLS:
             others = [option for option in types if option not in {*implied, *_NOT_IN_URLS}]
@@ -408,7 +414,7 @@ def transport_from_url(url: str, port: int | None = None) -> Transport:
             else:
                 fix = did_you_mean(name, others, fix)
             raise ValueError(f"transport {url!r}: it takes no option {name!r}; {fix}")
-        values[name] = _parse_option(url, name, text, str(types[name]))
+        values[name] = _parse_option(url, name, text, types[name])
     try:
         return kind(**values)  # type: ignore[arg-type]  # converted to the field types above
     except ValueError as exc:

@@ -16,6 +16,7 @@ from heliograph._core.declared_catalogs import bridges, default_bridges
 from heliograph._core.policy import declare_policy
 from heliograph._util.deferred_types import defer_import
 from heliograph._util.launcher import launcher_providers
+from heliograph._util.public_classes import set_module
 from heliograph.catalog import Catalog
 from heliograph.catalog._embedding.loaded_catalogs import offer_to_pickles
 from heliograph.catalog._mapping.exported import sensitive_keys
@@ -52,6 +53,7 @@ _log: Final = logging.getLogger("heliograph.otel")
 _MAX_EXIT_TIMEOUT_FACTOR: Final = 4
 
 
+@set_module("heliograph.otel")
 class Bridge:
     """A running OpenTelemetry bridge, as returned by `instrument` and `configure`.
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan.wire._names import name_to_atom
 
 DEFAULT_CHANNEL: Final = "undefined"
@@ -19,6 +20,7 @@ _MAX_PARALLELISM: Final = 64
 _MAX_NAME_BYTES: Final = 255
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class Channel:
     """A named group of connections to each peer, which avoids head-of-line blocking by others.

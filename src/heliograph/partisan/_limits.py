@@ -11,6 +11,7 @@ from math import inf, isnan
 from numbers import Real
 from typing import Any, TypeAlias
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._addresses import check_node_name
 
 Network: TypeAlias = IPv4Network | IPv6Network
@@ -53,6 +54,7 @@ def check_seconds(name: str, value: object) -> float:
     )
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class Admission:
     """An allowlist of peers. By default, as in Erlang's Partisan, any peer may connect.
@@ -95,6 +97,7 @@ class Admission:
         return any((mapped or address) in network for network in self.networks)
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class Limits:
     """Resource limits and timeouts of a node. Erlang's Partisan 5 has no such limits.

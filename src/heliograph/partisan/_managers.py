@@ -11,6 +11,7 @@ from math import isfinite, isnan
 from random import Random
 from typing import ClassVar, Final, Literal
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._addresses import check_node_name, parse_address, resolve
 from heliograph.partisan._protocol.overlay import hyparview, scamp, star
 from heliograph.partisan._protocol.overlay.scamp import ScampConfig
@@ -22,6 +23,7 @@ from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec
 _log: Final = logging.getLogger("heliograph.partisan")
 
 
+@set_module("heliograph.partisan")
 class Manager(ABC):
     """Selects a node's neighbors. All nodes of a cluster must use the same kind of manager."""
 
@@ -40,6 +42,7 @@ class Manager(ABC):
         """Create the overlay for a node."""
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class FullMesh(Manager):
     """Connects every node to every other, like Partisan's full membership strategy."""
@@ -51,6 +54,7 @@ class FullMesh(Manager):
         raise TypeError("a full mesh has no overlay")
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class HyParView(Manager):
     """HyParView: a small active view of neighbors, and a larger passive view of replacements.
@@ -121,6 +125,7 @@ class _Scamp(Manager):
         )
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class ScampV1(_Scamp):
     """SCAMP: partial views that grow logarithmically with the size of the cluster.
@@ -132,6 +137,7 @@ class ScampV1(_Scamp):
     _overlay_class = scamp.ScampV1
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class ScampV2(_Scamp):
     """SCAMP version 2, in which a leaving node is replaced in the views of other nodes.
@@ -143,6 +149,7 @@ class ScampV2(_Scamp):
     _overlay_class = scamp.ScampV2
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class ClientServer(Manager):
     """A star topology: clients connect to servers, and servers connect to each other.
@@ -168,6 +175,7 @@ class ClientServer(Manager):
         return star.ClientServer(footing.spec, self.role, interval=int(self.interval * 1e9))
 
 
+@set_module("heliograph.partisan")
 class Static(Manager):
     """A fixed list of neighbors.
 
@@ -211,6 +219,7 @@ def _check_interval(interval: float) -> None:
         raise ValueError(f"interval is {interval}; it must be a finite number of seconds")
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class CustomOverlay(Manager):
     """A topology that your own `Overlay` defines.

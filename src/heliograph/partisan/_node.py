@@ -18,6 +18,7 @@ import anyio
 from heliograph._util.background import outside_trace
 from heliograph._util.deferred_types import defer_import
 from heliograph._util.flags import parse_flag_argument
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._addresses import check_node_name, parse_address
 from heliograph.partisan._channels import Channel, check_channels
 from heliograph.partisan._cluster_secret import load_keyring
@@ -89,6 +90,7 @@ _MEMBER_CHANGES = frozenset({PeerJoined, PeerLeft, PeerUp, PeerDown, NeighborUp,
 _REACHABILITY_CHANGES = _MEMBER_CHANGES | {ChannelUp, LeftCluster}
 
 
+@set_module("heliograph.partisan")
 class Node:
     """A cluster node that listens for peers, joins a cluster and exchanges messages.
 
@@ -928,6 +930,7 @@ def _blocking_version_of(method: Callable[..., Any]) -> Callable[[Any], Callable
     return lambda _: wrapper
 
 
+@set_module("heliograph.partisan")
 class BlockingNode(LoopThread):
     """A synchronous, thread-safe node, as returned by `with Node(...) as node`.
 

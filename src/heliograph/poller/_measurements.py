@@ -12,6 +12,7 @@ from typing import Any, Literal, NamedTuple, TypeAlias
 
 from heliograph import EMPTY, Event
 from heliograph._argument_checks import COROUTINE, code_flags
+from heliograph._util.public_classes import set_module
 from heliograph.poller._per_process import PerProcess
 
 _Pair: TypeAlias = tuple[Mapping[str, Any], Mapping[str, Any]]
@@ -37,6 +38,7 @@ ResultFuture: TypeAlias = asyncio.Future[CallResult]
 """Completes when the measurement function returns, even if that is after the timeout."""
 
 
+@set_module("heliograph.poller")
 @dataclass(frozen=True, slots=True)
 class MeasurementInfo:
     """A snapshot of one measurement, as returned by `Poller.measurements`.

@@ -26,6 +26,7 @@ from heliograph._argument_checks import EventHandle, accepts_arguments, check_na
 from heliograph._core.policy import record
 from heliograph._core.spans import stacktrace
 from heliograph._util.forks.threads import BackgroundThread
+from heliograph._util.public_classes import set_module
 from heliograph.events import (
     POLLER_FAILURE,
     POLLER_MEASUREMENT,
@@ -54,6 +55,7 @@ Outcome: TypeAlias = Literal["ok", "error", "timeout", "overrun"]
 _log: Final = logging.getLogger("heliograph")
 
 
+@set_module("heliograph.poller")
 class Poller:
     """Takes named measurements periodically, and emits their results as events.
 

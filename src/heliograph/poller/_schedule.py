@@ -10,11 +10,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final, Protocol
 
+from heliograph._util.public_classes import set_module
+
 MIN_RUN_GAP_NS: Final = 3_000_000
 """Minimum gap between two runs in nanoseconds. Many time series databases only store one sample per
 millisecond, and timers can fire up to 1.5 ms early."""
 
 
+@set_module("heliograph.poller")
 class Clock(Protocol):
     """The time source of a poller, which tests can replace."""
 
@@ -32,6 +35,7 @@ class Clock(Protocol):
         """
 
 
+@set_module("heliograph.poller")
 class MonotonicClock:
     """The default `Clock`, which uses `time.monotonic_ns` and the running loop's timers."""
 
@@ -48,6 +52,7 @@ class MonotonicClock:
             await asyncio.sleep(delay)
 
 
+@set_module("heliograph.poller")
 @dataclass(slots=True)
 class Schedule:
     """Computes the deadlines of one measurement, without reading a clock.

@@ -8,12 +8,15 @@ import os
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias, get_args
 
+from heliograph._util.public_classes import set_module
+
 Signal: TypeAlias = Literal["traces", "metrics", "logs"]
 Order: TypeAlias = Literal["live", "time"]
 
 SIGNALS: Final[tuple[Signal, ...]] = get_args(Signal)
 
 
+@set_module("heliograph.store")
 @dataclass(frozen=True, slots=True)
 class DiskBuffer:
     """Settings for the disk buffer, which holds telemetry until it has been delivered.

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from heliograph._util.forks.threads import BackgroundThread
+from heliograph._util.public_classes import set_module
 from heliograph.store import _clock_correction as clock
 from heliograph.store._directories import claim_orphaned, subdirectory_numbers
 from heliograph.store._journal import Batch, Journal, Wait
@@ -51,6 +52,7 @@ _MAX_REQUEST_BYTES: Final = 256 * 1024 * 1024
 _SYNCED_SIGNALS: Final[tuple[Signal, ...]] = ("metrics", "logs")
 
 
+@set_module("heliograph.store")
 @dataclass(frozen=True, slots=True)
 class Waiting:
     """The amount of one signal's data that is pending in the disk buffer.
@@ -66,6 +68,7 @@ class Waiting:
     since: int = 0
 
 
+@set_module("heliograph.store")
 class Store:
     """Persists requests until they are delivered, in a subdirectory that this process has locked.
 

@@ -31,6 +31,7 @@ from heliograph._argument_checks import (
 )
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._util.async_waiting import running, signal
+from heliograph._util.public_classes import set_module
 from heliograph.stream import Snapshot
 from heliograph.testing._event_matching import LISTED_NAMES, Expectation, assertion_matcher, listing
 
@@ -40,6 +41,7 @@ __all__ = ["Captured", "CapturedSpan", "capture"]
 TIMEOUT_S: Final = 5.0
 
 
+@set_module("heliograph.testing")
 @dataclass(frozen=True, slots=True)
 class CapturedSpan:
     """A span, reconstructed from its captured events.
@@ -69,6 +71,7 @@ class CapturedSpan:
         return None if self.end is None else self.end.measurements["duration"]
 
 
+@set_module("heliograph.testing")
 class Captured(Sequence[Snapshot]):
     """The events captured so far, in the order of emission. `capture` yields this object.
 

@@ -10,11 +10,13 @@ from threading import Lock
 from typing import Final
 
 from heliograph._core.spans import set_sources
+from heliograph._util.public_classes import set_module
 
 NEW_YEAR_2026_NS: Final = 1_767_225_600_000_000_000
 """2026-01-01T00:00:00Z in nanoseconds since the epoch, which is easy to recognize in output."""
 
 
+@set_module("heliograph.testing")
 class FrozenClock:
     """A manually advanced monotonic clock and wall clock. `frozen_clock` installs one.
 

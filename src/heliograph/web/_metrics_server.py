@@ -20,6 +20,7 @@ from typing import Final
 
 from heliograph._util.forks.threads import BackgroundThread
 from heliograph._util.hosts import is_host
+from heliograph._util.public_classes import set_module
 from heliograph.metrics._aggregate import attached
 from heliograph.metrics._shared.directory import PORT_LOCKS, SharedDirectory
 from heliograph.metrics.errors import DirectoryError
@@ -42,6 +43,7 @@ _CONFLICT_FIX: Final = (
 )
 
 
+@set_module("heliograph.web")
 class MetricsServer:
     """A running `/metrics` server, which `web.serve` creates.
 

@@ -121,7 +121,7 @@ with otel.instrument() as bridge, heliograph.span("job.run"):
     assert bridge.flush()
     assert not bridge.health().signals
 loaded = [name for name in sys.modules if name.startswith("heliograph.otel._delivery.")]
-assert loaded == [otel.FlushResult.__module__], loaded
+assert loaded == ["heliograph.otel._delivery.health_reports"], loaded
 """
     run_script(script, export_to=collector)
 

@@ -30,6 +30,7 @@ with Extra("otel", "heliograph.apps.collect"):
         SpanEvent,
         SpanLink,
         SummaryPoint,
+        Value,
     )
     from heliograph.apps.collect._receiver import Address, Receiver
     from heliograph.apps.collect.errors import BusyError, MalformedError
@@ -51,5 +52,6 @@ __all__ = [
     "SpanEvent",
     "SpanLink",
     "SummaryPoint",
+    "Value",
     "decode",
 ]

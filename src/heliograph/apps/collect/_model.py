@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal, TypeAlias
 
+from heliograph._util.public_classes import set_module
+
 Signal: TypeAlias = Literal["traces", "metrics", "logs"]
 Value: TypeAlias = "str | bool | int | float | bytes | list[Value] | dict[str, Value] | None"
 """The value of an attribute or the body of a log record."""
@@ -18,6 +20,7 @@ MetricKind: TypeAlias = Literal["gauge", "sum", "histogram", "exponential_histog
 Temporality: TypeAlias = Literal["unspecified", "delta", "cumulative"]
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class Scope:
     """The instrumentation scope: the library that produced a span, metric or log record.
@@ -35,6 +38,7 @@ class Scope:
     attributes: Mapping[str, Value]
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class Source:
     """The resource and instrumentation scope that produced an item.
@@ -56,6 +60,7 @@ class Source:
         return name if isinstance(name, str) else str(name)
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class SpanEvent:
     """A timestamped event within a span."""
@@ -65,6 +70,7 @@ class SpanEvent:
     attributes: Mapping[str, Value]
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class SpanLink:
     """A link to a related span."""
@@ -74,6 +80,7 @@ class SpanLink:
     attributes: Mapping[str, Value]
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class Span:
     """A received span.
@@ -118,6 +125,7 @@ class Span:
         return self.end - self.start
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class NumberPoint:
     """A data point of a gauge or a sum. The `value` of a staleness marker is None."""
@@ -128,6 +136,7 @@ class NumberPoint:
     value: int | float | None
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class HistogramPoint:
     """A data point of a histogram with explicit buckets.
@@ -155,6 +164,7 @@ class HistogramPoint:
     bucket_counts: tuple[int, ...]
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class ExponentialPoint:
     """A data point of an exponential histogram, whose base is `2 ** 2 ** -scale`.
@@ -190,6 +200,7 @@ class ExponentialPoint:
     negative: tuple[int, ...]
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class SummaryPoint:
     """A data point of a summary, with quantiles calculated by the sender."""
@@ -205,6 +216,7 @@ class SummaryPoint:
 Point: TypeAlias = NumberPoint | HistogramPoint | ExponentialPoint | SummaryPoint
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class Metric:
     """The data points of one instrument.
@@ -231,6 +243,7 @@ class Metric:
     points: tuple[Point, ...]
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class Log:
     """A log record, which is a log event if it has an event name.
@@ -260,6 +273,7 @@ class Log:
     span_id: str | None
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class Batch:
     """The data of one export request, which carries a single signal."""

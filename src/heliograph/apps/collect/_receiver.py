@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Self
 
 from heliograph._util.hosts import format_address, is_host, is_loopback, split_address
+from heliograph._util.public_classes import set_module
 from heliograph.apps.collect._bodies import MAX_BODY
 from heliograph.apps.collect._http_server import Origins, OtlpHttpServer
 from heliograph.apps.collect._intake import Intake
@@ -22,6 +23,7 @@ GRPC_PORT: Final = 4317
 """The default OTLP/gRPC port."""
 
 
+@set_module("heliograph.apps.collect")
 @dataclass(frozen=True, slots=True)
 class Address:
     """A listen address.
@@ -66,6 +68,7 @@ class Address:
         return format_address(self.host, self.port)
 
 
+@set_module("heliograph.apps.collect")
 class Receiver:
     """An OTLP receiver that listens from construction until it is closed.
 

@@ -15,11 +15,13 @@ from dataclasses import dataclass, field
 from typing import Literal, TypeAlias
 
 from heliograph._util.formatting import format_duration
+from heliograph._util.public_classes import set_module
 
 Status: TypeAlias = Literal["ok", "absent", "failed"]
 """`absent` marks a missing optional part, a warning, or a check that couldn't be completed."""
 
 
+@set_module("heliograph.apps.doctor")
 @dataclass(frozen=True, slots=True)
 class Finding:
     """The result of one check.

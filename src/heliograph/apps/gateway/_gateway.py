@@ -12,6 +12,7 @@ from dataclasses import replace
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, Literal
 
+from heliograph._util.public_classes import set_module
 from heliograph.apps._beam import Exporter
 from heliograph.apps._http.health import HealthServer
 from heliograph.apps.gateway import _events as events
@@ -82,6 +83,7 @@ def _log_warnings(config: GatewayConfig) -> None:
         _log.warning("%s", warning)
 
 
+@set_module("heliograph.apps.gateway")
 class Gateway:
     """Polls its share of the devices until it is stopped.
 

@@ -7,6 +7,7 @@ from bisect import insort
 from collections.abc import Iterator, Sequence
 from typing import Any, Literal, NamedTuple, TypeAlias
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._engine.batches import Fences
 from heliograph.modboss._engine.plan_cache import PlanCache
 from heliograph.modboss._object_types import ObjectType
@@ -16,6 +17,7 @@ from heliograph.modboss.errors import NO_RESPONSE_REASONS
 Operation: TypeAlias = Literal["read", "write"]
 
 
+@set_module("heliograph.modboss")
 class Refusal(NamedTuple):
     """An address range for which a device rejects reads or writes."""
 
@@ -31,6 +33,7 @@ class Refusal(NamedTuple):
     """The `reason` of the `DeviceError` that rejected it."""
 
 
+@set_module("heliograph.modboss")
 class Refusals:
     """The address ranges that one device rejects. Pass it to every operation on that device.
 

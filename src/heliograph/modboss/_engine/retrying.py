@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Final, TypeAlias, get_args
 
 from heliograph._util.backoff import exponential_backoff
+from heliograph._util.public_classes import set_module
 from heliograph._util.randomness import rng
 from heliograph.modboss.errors import DeviceError, OptionError, shown
 from heliograph.modboss.faults import (
@@ -26,6 +27,7 @@ RetryOn: TypeAlias = (
 )
 
 
+@set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
     """Which failed requests to retry, how often, and with what exponential backoff.

@@ -7,6 +7,7 @@ from abc import abstractmethod
 from collections.abc import Sequence
 from typing import Final, Literal, Protocol, TypeAlias
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._links import function_codes as fc
 
 End: TypeAlias = Literal["closed", "ended", "reset", "silence", "corrupt"]
@@ -39,6 +40,7 @@ OBJECTS: Final = {
 """The object type that each data access function code reads or writes."""
 
 
+@set_module("heliograph.modboss")
 class Client(Protocol):
     """A Modbus client that a link can use: eight coroutine methods, one per function code.
 

@@ -8,6 +8,7 @@ from contextlib import suppress
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, TypeIs
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._engine.plan_cache import PlanCache
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.client_interface import FUNCTIONS
@@ -45,6 +46,7 @@ _FUNCTION_METADATA: Final[Mapping[int, Mapping[str, Any]]] = {
 }
 
 
+@set_module("heliograph.modboss")
 class Unit:
     """One device on a link, identified by its unit ID. Created by `Link.unit`.
 

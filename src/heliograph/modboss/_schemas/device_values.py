@@ -6,11 +6,13 @@ from __future__ import annotations
 from collections.abc import Mapping as MappingOf
 from typing import Any, Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss.errors import RefusedError, UndecodedError
 
 _NONE: Final[MappingOf[str, Any]] = {}
 
 
+@set_module("heliograph.modboss")
 class Reading(dict[str, Any]):
     """A dictionary of values by name that also records why values are missing.
 

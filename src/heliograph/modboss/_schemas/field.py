@@ -22,6 +22,7 @@ from typing import (
     overload,
 )
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import Mode, ObjectType
 from heliograph.modboss._schemas.mapping_options import Definition
 from heliograph.modboss._schemas.value_types import Kind
@@ -38,6 +39,7 @@ class Record(Protocol):
     def __getitem__(self, name: str) -> Any: ...
 
 
+@set_module("heliograph.modboss")
 class Field(Generic[_T_co]):
     """A descriptor that declares a mapping in a schema and is a typed attribute of its records.
 
@@ -130,6 +132,7 @@ class Encodes(Protocol):
         """Encodes a value (and optionally metadata) to a register or bit, or a list of them."""
 
 
+@set_module("heliograph.modboss.fields")
 class FieldOptions(TypedDict, total=False):
     """Options accepted by every field."""
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from heliograph import EMPTY
 from heliograph._plain import digits
+from heliograph._util.public_classes import set_module
 from heliograph.modboss.errors import ImpossibleValueError, shown
 from heliograph.modboss.events import VALUE_IGNORED
 
@@ -24,6 +25,7 @@ _READINGS_TO_ACCEPT_LEVEL: Final = 5
 _SECONDS_PER_HOUR: Final = 3600.0
 
 
+@set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class Ignore:
     """Rules for dropping impossible readings of a value."""

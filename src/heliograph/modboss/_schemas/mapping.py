@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 from types import MappingProxyType
 from typing import Any, Final, Literal
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import Mode, ObjectType
 from heliograph.modboss._schemas.impossible_values import NOTHING, Ignore
 from heliograph.modboss.codecs._base import Codec, Metadata, unwrap_integer
@@ -28,6 +29,7 @@ EMPTY_CONTEXT: Final[MappingOf[str, Any]] = MappingProxyType({})
 _log: Final = logging.getLogger("heliograph.modboss")
 
 
+@set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True, eq=False, repr=False)
 class Mapping:
     """A name for one or more contiguous registers or bits of a device.

@@ -13,6 +13,7 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any, ClassVar, Final, Self
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import READ_LIMITS, WRITE_LIMITS, ObjectType
 from heliograph.modboss._schemas.checking import define
 from heliograph.modboss._schemas.device_values import Reading
@@ -108,6 +109,7 @@ class _SchemaType(type):
         raise TypeError(f"schema {cls.__name__}: {text}")
 
 
+@set_module("heliograph.modboss")
 class Schema(metaclass=_SchemaType):
     """The base class of register maps. Instances are records of values read from a device.
 

@@ -14,6 +14,7 @@ from types import MappingProxyType
 from typing import Any, Final
 
 from heliograph._util.files.problems import did_you_mean
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import (
     OBJECT_TYPES,
     READ_LIMITS,
@@ -33,6 +34,7 @@ _MAX_DURATION_S: Final = 3600.0
 _PLURALS: Final[dict[str, ObjectType]] = {f"{name}s": name for name in OBJECT_TYPES}
 
 
+@set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class Connection:
     """A schema's default connection settings. Unspecified settings are None.

@@ -18,6 +18,7 @@ from typing import (
 )
 
 from heliograph._plain import unwrapped
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import BITS, ObjectType
 from heliograph.modboss.errors import CodecInputError, shown
 
@@ -35,6 +36,7 @@ Encoder: TypeAlias = Callable[[Any, Mapping[str, Any]], list[Any]]
 _ENDIANS: Final = get_args(Endian)
 
 
+@set_module("heliograph.modboss")
 class Metadata(NamedTuple):
     """Information about the mapping, passed to codec functions that accept a second argument."""
 
@@ -60,6 +62,7 @@ def unwrap_integer(value: Any) -> Any:
     return value
 
 
+@set_module("heliograph.modboss.codecs")
 class Codec(ABC, Generic[_T]):
     """Base class of the built-in codecs.
 
@@ -122,6 +125,7 @@ class Codec(ABC, Generic[_T]):
         return f"<codec {self.name}>"
 
 
+@set_module("heliograph.modboss.codecs")
 class RegisterCodec(Codec[_T]):
     """A codec that treats its registers as a byte string, with each register's high byte first."""
 

@@ -14,6 +14,7 @@ from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._device import AsyncDevice
 from heliograph.modboss._link import Link
 from heliograph.modboss._links.unit import Unit
@@ -89,6 +90,7 @@ _MAX_IDENTIFICATION_RESPONSES: Final = 8
 """Maximum number of responses read for Read Device Identification."""
 
 
+@set_module("heliograph.modboss.profiles")
 @dataclass(frozen=True, slots=True)
 class Candidate:
     """A profile whose registers hold plausible values on a device.
@@ -110,6 +112,7 @@ class Candidate:
         return self.points >= _LIKELY_SCORE
 
 
+@set_module("heliograph.modboss.profiles")
 @dataclass(slots=True)
 class Identification:
     """The result of identifying one unit.

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from heliograph._util.deferred_types import defer_import
 from heliograph._util.files.problems import did_you_mean
+from heliograph._util.public_classes import set_module
 
 if TYPE_CHECKING:
     from heliograph.modboss._schemas.schema import Schema
@@ -21,6 +22,7 @@ _PROFILES_DIR: Final = Path(__file__).parent
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9.-]*")
 
 
+@set_module("heliograph.modboss.profiles")
 @dataclass(frozen=True, slots=True)
 class Profile:
     """A device file that is bundled with heliograph.

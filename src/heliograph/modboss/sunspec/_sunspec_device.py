@@ -9,6 +9,7 @@ from functools import partial
 from typing import Any, Final
 
 from heliograph._util.async_waiting import sleep
+from heliograph._util.public_classes import set_module
 from heliograph.modboss import _operations as operations
 from heliograph.modboss._device import AsyncDevice, Device, _to_pairs, copy_args_doc
 from heliograph.modboss._engine.attempts import run_without_loop
@@ -91,6 +92,7 @@ class _DiscoveryMixin:
         return {} if layout is None else dict(layout.chain.notes)
 
 
+@set_module("heliograph.modboss.sunspec")
 class AsyncSunSpecDevice(_DiscoveryMixin, AsyncDevice[SunSpec]):
     """An async SunSpec device, created by `AsyncDevice(SunSpec, ...)`.
 
@@ -177,6 +179,7 @@ class AsyncSunSpecDevice(_DiscoveryMixin, AsyncDevice[SunSpec]):
         _update_schema(self, self._reader)
 
 
+@set_module("heliograph.modboss.sunspec")
 class SunSpecDevice(_DiscoveryMixin, Device[SunSpec]):
     """A synchronous SunSpec device, created by `Device(SunSpec, ...)`."""
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from types import MappingProxyType
 from typing import Any, Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._schemas.field import Field
 from heliograph.modboss._schemas.mapping import Mapping
 from heliograph.modboss._schemas.schema import Schema
@@ -19,6 +20,7 @@ from heliograph.modboss.sunspec._register_layout import Layout
 _log: Final = logging.getLogger("heliograph.modboss")
 
 
+@set_module("heliograph.modboss.sunspec")
 class SunSpec(Schema):
     """The schema for SunSpec devices, whose register map is discovered at run time.
 

@@ -18,6 +18,7 @@ from collections.abc import Collection, Container, Iterable, Sequence
 from dataclasses import dataclass, fields
 from typing import Final, Literal, Self
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import OBJECT_TYPES, ObjectType
 
 
@@ -39,6 +40,7 @@ def _check_duration(label: str, seconds: float) -> None:
 _GARBAGE: Final = bytes.fromhex("ff00deadbeef00ff7e7e")
 
 
+@set_module("heliograph.modboss.virtual")
 class InjectedFault:
     """The base class of all faults, which are immutable descriptions of a failure."""
 
@@ -54,6 +56,7 @@ class InjectedFault:
         return type(self).__name__ + (f"({', '.join(arguments)})" if arguments else "")
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Refuse(InjectedFault):
     """Return an exception response instead of executing the request."""
@@ -65,6 +68,7 @@ class Refuse(InjectedFault):
         check_integer("Refuse: code", self.code, 1, 255)
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Silence(InjectedFault):
     """Send no response, so that the client times out."""
@@ -73,6 +77,7 @@ class Silence(InjectedFault):
     """Whether to also skip executing the request."""
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Delay(InjectedFault):
     """Delay the response. As on a real device, later requests on the connection have to wait."""
@@ -83,6 +88,7 @@ class Delay(InjectedFault):
         _check_duration("Delay", self.seconds)
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class WrongUnit(InjectedFault):
     """Respond with the wrong unit ID."""
@@ -95,6 +101,7 @@ class WrongUnit(InjectedFault):
             check_integer("WrongUnit: unit", self.unit, 0, 255)
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class WrongTransaction(InjectedFault):
     """Respond with the wrong transaction ID. This has no effect on RTU and ASCII framing."""
@@ -109,6 +116,7 @@ class WrongTransaction(InjectedFault):
             check_integer("WrongTransaction: number", self.number, 0, 0xFFFF)
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class WrongCount(InjectedFault):
     """Respond to a read with `count` values in a well-formed frame, padding with zeros."""
@@ -120,6 +128,7 @@ class WrongCount(InjectedFault):
         check_integer("WrongCount: count", self.count, 0, 2000)
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Corrupt(InjectedFault):
     """Invert one byte of the frame. With serial framing, this causes a checksum error."""
@@ -128,6 +137,7 @@ class Corrupt(InjectedFault):
     """The index of the byte. Negative values count from the end, and it is clamped to the frame."""
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Cut(InjectedFault):
     """Truncate the response frame."""
@@ -139,6 +149,7 @@ class Cut(InjectedFault):
         check_integer("Cut: keep", self.keep, 0, 512)
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Garbage(InjectedFault):
     """Send bytes that are not a valid frame instead of the response."""
@@ -146,6 +157,7 @@ class Garbage(InjectedFault):
     data: bytes = _GARBAGE
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Close(InjectedFault):
     """Close the connection instead of responding, or after a truncated frame or garbage.
@@ -157,6 +169,7 @@ class Close(InjectedFault):
     """Whether to respond first, like devices that accept only one request per connection."""
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Early(InjectedFault):
     """Close the connection if a request arrives too soon after connecting, as some dongles do.
@@ -171,6 +184,7 @@ class Early(InjectedFault):
         _check_duration("Early", self.seconds)
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Reset(InjectedFault):
     """Reset the connection (TCP RST) instead of responding, or after a truncated frame or garbage.
@@ -185,6 +199,7 @@ class WriteFault(InjectedFault):
     __slots__ = ()
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class ApplyAfter(WriteFault):
     """Confirm a write immediately, but keep serving the old value for a while."""
@@ -196,6 +211,7 @@ class ApplyAfter(WriteFault):
         _check_duration("ApplyAfter", self.seconds)
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Round(WriteFault):
     """Confirm a write, but store the nearest multiple of `step`. This only affects numbers."""
@@ -208,6 +224,7 @@ class Round(WriteFault):
             raise ValueError(f"Round: step {self.step!r} must be finite and positive")
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class RevertAfter(WriteFault):
     """Restore the previous value after a write, as command registers and watchdogs do.
@@ -222,6 +239,7 @@ class RevertAfter(WriteFault):
         _check_duration("RevertAfter", self.seconds)
 
 
+@set_module("heliograph.modboss.virtual")
 class Rule:
     """A fault injection rule, created by `inject`. As a context manager, it is lifted on exit."""
 
@@ -342,6 +360,7 @@ def _changes_response(rule: Rule) -> bool:
     return not all(isinstance(fault, WriteFault) for fault in rule.faults)
 
 
+@set_module("heliograph.modboss.virtual")
 class FaultPlan:
     """The fault injection rules of a device or server. Thread-safe, even while serving."""
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final, NamedTuple
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss.virtual._injected_faults import InjectedFault
 
@@ -40,6 +41,7 @@ FUNCTIONS: Final = MappingProxyType(
 DEFAULT_LOG_SIZE: Final = 10_000
 
 
+@set_module("heliograph.modboss.virtual")
 @dataclass(frozen=True, slots=True)
 class Request:
     """A request received by a virtual device."""

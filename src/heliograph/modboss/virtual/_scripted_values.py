@@ -8,7 +8,10 @@ import math
 from collections.abc import Callable
 from typing import Any
 
+from heliograph._util.public_classes import set_module
 
+
+@set_module("heliograph.modboss.virtual")
 class Script:
     """A value that is a function of the elapsed time and the number of reads so far."""
 

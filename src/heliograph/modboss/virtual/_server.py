@@ -10,6 +10,7 @@ import threading
 from collections.abc import Collection, Container
 from typing import Any, Final, Literal, Self, TypeAlias
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss._transports import Framing, RtuOverTcp, Serial, Tcp, Tls, Transport, Udp
 from heliograph.modboss.virtual import _server_connections as server_connections
@@ -31,6 +32,7 @@ _TRANSPORTS: Final[dict[Over, tuple[str, Framing]]] = {
 }
 
 
+@set_module("heliograph.modboss.virtual")
 class VirtualServer:
     """Serves one or more virtual devices, each under its own unit ID, over one transport.
 

@@ -14,6 +14,7 @@ from dataclasses import replace
 from types import MappingProxyType
 from typing import Any, Final, Literal, NamedTuple
 
+from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import BITS, OBJECT_TYPES, ObjectType, contiguous_ranges
 from heliograph.modboss._schemas.combined_values import CombinedCodec
 from heliograph.modboss._schemas.mapping import Mapping as ObjectMapping
@@ -86,6 +87,7 @@ class _Scripted:
         self.reads = 0
 
 
+@set_module("heliograph.modboss.virtual")
 class VirtualDevice:
     """A simulated Modbus device, which is served by a `VirtualServer`.
 

@@ -40,6 +40,7 @@ from heliograph import Telemetry
 from heliograph._argument_checks import NameOrHandle
 from heliograph._util.files.problems import listing
 from heliograph._util.forks.locks import hold_during_fork
+from heliograph._util.public_classes import set_module
 from heliograph.catalog import Catalog
 from heliograph.catalog._metric_defaults import SECONDS
 from heliograph.metrics import Aggregate, Definition, Scope, from_catalog
@@ -118,6 +119,7 @@ def never_sampled(_context: Context | None = None) -> None:
 # -- The application's provider --------------------------------------------------------------------
 
 
+@set_module("heliograph.otel.metrics")
 class MeterBridge:
     """Feeds a catalog's metrics, or definitions of your own, to a `MeterProvider`.
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Literal
 
 from heliograph._util.deferred_types import defer_import
+from heliograph._util.public_classes import set_module
 from heliograph.otel._settings.configuration import Signal
 
 if TYPE_CHECKING:
@@ -18,6 +19,7 @@ else:
 Status = Literal["ok", "timed out", "failed"]
 
 
+@set_module("heliograph.otel")
 @dataclass(frozen=True, slots=True)
 class SignalHealth:
     """The export status of one signal.
@@ -44,6 +46,7 @@ class SignalHealth:
     retry_after: float = 0.0
 
 
+@set_module("heliograph.otel")
 @dataclass(frozen=True, slots=True)
 class Health:
     """A snapshot of a bridge's health.
@@ -63,6 +66,7 @@ class Health:
     problem: str | None = None
 
 
+@set_module("heliograph.otel")
 @dataclass(frozen=True, slots=True)
 class FlushResult:
     """The result of a flush. It is truthy if all pending data was exported.

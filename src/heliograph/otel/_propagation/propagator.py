@@ -19,6 +19,7 @@ from opentelemetry.propagators.textmap import Getter, TextMapPropagator
 from opentelemetry.trace import get_current_span
 
 from heliograph import Propagator, Telemetry
+from heliograph._util.public_classes import set_module
 from heliograph.otel._process.bridge_registry import lifecycle_lock
 from heliograph.otel._recording.context_unwinding import ContextBlock
 from heliograph.otel._recording.current_span import EMPTY_CONTEXT
@@ -71,6 +72,7 @@ def _to_strings(value: Any) -> list[str]:
     return [str(value)]
 
 
+@set_module("heliograph.otel")
 class OtelPropagator(Propagator):
     """Propagates the current trace context and baggage using OpenTelemetry's propagators."""
 

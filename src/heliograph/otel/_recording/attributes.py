@@ -32,6 +32,7 @@ from heliograph._redaction.url_redaction import (
     url_of,
 )
 from heliograph._redaction.values import SCAN_MARGIN, mask_keys
+from heliograph._util.public_classes import set_module
 from heliograph.catalog._mapping.exported import TRUNCATED, Attribute, AttributeType
 from heliograph.catalog._model import EventSpec, Use
 from heliograph.catalog._redaction.bound_redaction import current_redactor
@@ -52,6 +53,7 @@ Conversion: TypeAlias = tuple[object, Iterable[object], Attributes, int]
 """The settings and keys, the values, the resulting attributes, and how many more are allowed."""
 
 
+@set_module("heliograph.otel")
 @dataclass(frozen=True, slots=True)
 class AttributeLimits:
     """Size limits for attribute values.

@@ -38,6 +38,7 @@ from opentelemetry.sdk.trace.sampling import (
 )
 from opentelemetry.trace import SpanContext, SpanKind, StatusCode, TraceState, get_current_span
 
+from heliograph._util.public_classes import set_module
 from heliograph.otel._recording.head_sampling import ObservingSampler
 from heliograph.otel._recording.recorded_span import OwnSpan
 
@@ -57,6 +58,7 @@ _MAX_TRACE_STATE_ENTRIES: Final = 32
 _GRPC_STATUS_OK: Final = 0
 
 
+@set_module("heliograph.otel")
 @dataclass(frozen=True, slots=True)
 class TailSampling:
     """Tail sampling settings for `configure`.

@@ -7,12 +7,14 @@ from dataclasses import dataclass
 from typing import Final
 
 from heliograph._util.backoff import exponential_backoff
+from heliograph._util.public_classes import set_module
 from heliograph._util.randomness import rng
 
 MAX_RETRY_AFTER_S: Final = 300.0
 """Upper limit on the retry delay that a collector can request."""
 
 
+@set_module("heliograph.otel")
 @dataclass(frozen=True, slots=True)
 class Backoff:
     """Exponential backoff between export attempts while the collector is unavailable.

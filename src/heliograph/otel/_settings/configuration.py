@@ -36,6 +36,7 @@ from heliograph._redaction.values import redact_text
 from heliograph._util.flags import SPELLINGS, parse_flag
 from heliograph._util.import_errors import manual_hint
 from heliograph._util.lazy_patterns import lazy_pattern
+from heliograph._util.public_classes import annotation_of
 from heliograph.otel._process.exits import EXIT_TIMEOUT
 from heliograph.otel._process.resource import ProcessResource, default_resource, detect_resource
 from heliograph.otel._recording.attributes import AttributeLimits
@@ -912,7 +913,9 @@ def _resolve_temporality_conflict(
 
 def _string_flags(settings: Any) -> dict[str, str]:
     """Return the boolean fields of a dataclass that hold a string, by name."""
-    names = [field.name for field in fields(settings) if field.type in {"bool", "bool | None"}]
+    names = [
+        field.name for field in fields(settings) if annotation_of(field) in {"bool", "bool | None"}
+    ]
     return {name: value for name in names if isinstance(value := getattr(settings, name), str)}
 
 

@@ -5,7 +5,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from heliograph._util.public_classes import set_module
 
+
+@set_module("heliograph.otel")
 @dataclass(frozen=True, slots=True)
 class OpenSpanLimits:
     """Limits for spans that have started but not ended.

@@ -25,6 +25,7 @@ import anyio
 import anyio.lowlevel
 
 from heliograph import propagator
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._limits import check_seconds
 from heliograph.partisan._local.consumer import Consumer, Receivers, current_coroutine
 from heliograph.partisan._protocol.broadcast_ids import Stamp
@@ -71,6 +72,7 @@ def unwrap(item: Any) -> Any:
     return item.message if type(item) is Traced else item
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class Gap:
     """Notifies a subscriber that it has missed broadcasts; see `Node.subscribe`.
@@ -82,6 +84,7 @@ class Gap:
     count: int
 
 
+@set_module("heliograph.partisan")
 class Inbox:
     """A queue of incoming messages, returned by `Node.register` and `Node.subscribe`.
 

@@ -13,6 +13,7 @@ from typing import Final, Literal, NamedTuple, Self, TypeAlias, cast
 
 import anyio
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan.errors import ChangesDroppedError
 
 ChangeKind: TypeAlias = Literal[
@@ -54,6 +55,7 @@ _DOWN_KINDS: Final = frozenset({"down", "leave", "neighbor_down"})
 _log: Final = logging.getLogger("heliograph.partisan")
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class Change:
     """A change in a peer's membership or connectivity.
@@ -75,6 +77,7 @@ class Change:
     reason: str | None = None
 
 
+@set_module("heliograph.partisan")
 class Subscription:
     """A handle that unregisters a callback of `Node.on_up`, `Node.on_down` or `Node.serve`."""
 
@@ -97,6 +100,7 @@ class Subscription:
         self.close()
 
 
+@set_module("heliograph.partisan")
 class Changes:
     """An asynchronous iterator of membership changes, returned by `Node.changes`.
 
@@ -180,6 +184,7 @@ class Changes:
             self._waiter = None
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class NodeDown:
     """Why and when a monitored node went down.
@@ -195,6 +200,7 @@ class NodeDown:
     at: float
 
 
+@set_module("heliograph.partisan")
 class NodeMonitor:
     """A one-shot monitor that reports when a node goes down, returned by `Node.monitor_node`.
 

@@ -42,6 +42,7 @@ from operator import itemgetter
 from typing import Any, Final, Generic, TypeVar
 
 from heliograph._util.backoff import exponential_backoff
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._protocol.heliograph_marks import SEQUENCE_MASK, has_per_name_stream
 from heliograph.partisan._protocol.time_units import Nanoseconds, Timed
 from heliograph.partisan.wire import Atom
@@ -64,6 +65,7 @@ _PER_NAME_IN_FLIGHT_MESSAGES: Final = 512
 """The same limit for small messages, thousands of which would fit in those bytes."""
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class DeliveryConfig(Timed):
     """Window sizes and timing of acknowledged delivery. Times are `timedelta` or nanoseconds."""

@@ -7,6 +7,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from typing import Any, Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.erlang._terms import Atom, exact
 from heliograph.partisan.wire import Term
 from heliograph.partisan.wire._messages import UNDEFINED
@@ -15,6 +16,7 @@ PLAIN: Final = frozenset({int, bytes, Atom})
 """Message ID types that can be used directly as dictionary keys."""
 
 
+@set_module("heliograph.partisan")
 class BroadcastHandler(ABC):
     """Application callbacks for a broadcast, equivalent to Erlang Partisan's handler behavior.
 

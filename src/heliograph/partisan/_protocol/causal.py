@@ -34,6 +34,7 @@ from itertools import chain, islice
 from operator import attrgetter
 from typing import Any, Final, NamedTuple, cast
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._protocol.time_units import Nanoseconds, Timed
 from heliograph.partisan.wire import Atom, Term
 from heliograph.partisan.wire._messages import Causal, Counts
@@ -41,6 +42,7 @@ from heliograph.partisan.wire._messages import Causal, Counts
 _SECOND: Final = 1_000_000_000
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class CausalConfig(Timed):
     """Limits for causal delivery."""

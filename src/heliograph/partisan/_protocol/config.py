@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._protocol.acknowledged_messages import DeliveryConfig
 from heliograph.partisan._protocol.causal import CausalConfig
 from heliograph.partisan._protocol.failure_detection import DetectionConfig
@@ -28,6 +29,7 @@ _POSITIVE_SETTINGS = (
 )
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class ProtocolConfig(Timed):
     """Timing and limits for membership and connections.

@@ -39,6 +39,7 @@ from dataclasses import dataclass
 from math import log, log10
 from typing import Final, Literal, NamedTuple, TypeAlias
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._protocol.time_units import Nanoseconds, Timed
 from heliograph.partisan.wire import Atom, Term
 
@@ -57,6 +58,7 @@ _MAX_TRACKED_NODES: Final = 1_024
 down. The oldest is evicted."""
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class DetectionConfig(Timed):
     """Failure detector settings. Times are `timedelta` or nanoseconds.

@@ -49,6 +49,7 @@ from dataclasses import dataclass
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._protocol.broadcast_handlers import PLAIN, BroadcastHandler, key_of
 from heliograph.partisan._protocol.repeat_pacer import Destination, RepeatPacer
 from heliograph.partisan._protocol.time_units import Nanoseconds, Timed
@@ -74,6 +75,7 @@ _MAX_QUEUED_OFFERS: Final = 262_144
 """The length of a peer's exchange queue beyond which further offers are rejected."""
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class PlumtreeConfig(Timed):
     """Plumtree timing and limits. Times are `timedelta` or nanoseconds."""

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
+from heliograph._util.public_classes import set_module
 from heliograph.erlang._terms import exact
 from heliograph.partisan._protocol.time_units import Nanoseconds, Timed
 from heliograph.partisan.wire import Atom, Term
@@ -35,6 +36,7 @@ _NONCE_BYTES: Final = 8
 _DIGEST_BYTES: Final = 16
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class RelayConfig(Timed):
     """Limits for relayed messages."""

@@ -7,6 +7,8 @@ from dataclasses import fields
 from datetime import timedelta
 from typing import Any, Final, Self, TypeAlias
 
+from heliograph._util.public_classes import annotation_of
+
 # A dataclass field has one type for its argument and its attribute. With `Any`, type checkers
 # accept a `timedelta` argument, and still check uses of the attribute as an `int`.
 Nanoseconds: TypeAlias = int | Any
@@ -36,7 +38,7 @@ class Timed:
     @classmethod
     def _duration_names(cls) -> list[str]:
         declared = fields(cls)  # type: ignore[arg-type] # every subclass is a dataclass
-        return [field.name for field in declared if "Nanoseconds" in str(field.type)]
+        return [field.name for field in declared if "Nanoseconds" in annotation_of(field)]
 
     @classmethod
     def in_seconds(cls, **settings: Any) -> Self:

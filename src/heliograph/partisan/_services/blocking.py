@@ -18,6 +18,7 @@ from typing import Any, ParamSpec, Self, TypeVar, overload
 from anyio.from_thread import start_blocking_portal
 
 from heliograph import Error, Ok
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._limits import check_seconds
 from heliograph.partisan._local.inbox import Inbox, ThreadedReader, Traced
 from heliograph.partisan._services.processes import Request
@@ -148,6 +149,7 @@ class LoopThread:
             raise NodeClosedError("the node has stopped: create a new Node") from None
 
 
+@set_module("heliograph.partisan")
 class BlockingInbox:
     """A thread-safe, blocking `Inbox` that supports `for message in inbox`."""
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._local.event_reporter import addresses
 from heliograph.partisan._protocol.base_core import BaseCore
 from heliograph.partisan._protocol.overlay_core import OverlayCore
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
     from heliograph.partisan._transport.link import Link
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class Member:
     """A cluster member, as seen by this node.
@@ -37,6 +39,7 @@ class Member:
     downs: int = 0
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class Connection:
     """One open connection.

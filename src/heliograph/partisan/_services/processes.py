@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 import anyio
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._channels import MEMBERSHIP_CHANNEL
 from heliograph.partisan._protocol.base_core import REFUSED
 from heliograph.partisan._protocol.heliograph_marks import request_number
@@ -42,6 +43,7 @@ class Requester:
     is_waiting = True
 
 
+@set_module("heliograph.partisan")
 class Request:
     """A message whose sender awaits a reply. An inbox yields it instead of the bare message.
 
@@ -185,6 +187,7 @@ class PendingCall(PendingReply):
             self.waiter.set()
 
 
+@set_module("heliograph.partisan")
 class Monitor:
     """A one-shot monitor of a process or inbox on another node, returned by `Node.monitor`.
 

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final, TypeAlias
 
 from heliograph._util.hosts import explain_tls_error
+from heliograph._util.public_classes import set_module
 
 _log: Final = logging.getLogger("heliograph.partisan")
 _WARNING_INTERVAL_S: Final = 60.0
@@ -25,6 +26,7 @@ _Fingerprint: TypeAlias = tuple[int, int, int]
 """The modification time, size and inode of a file."""
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class Tls:
     """Mutual TLS settings: both sides of every connection present a certificate.

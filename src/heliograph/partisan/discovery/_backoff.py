@@ -8,12 +8,14 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from heliograph._util.backoff import exponential_backoff
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._limits import Seconds, store_as_seconds
 
 if TYPE_CHECKING:
     from random import Random
 
 
+@set_module("heliograph.partisan.discovery")
 @dataclass(frozen=True, slots=True)
 class DiscoveryConfig:
     """Polling schedule and limits for discovery.

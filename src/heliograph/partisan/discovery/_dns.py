@@ -13,6 +13,7 @@ import anyio
 from heliograph._util.hosts import format_address, is_host
 from heliograph._util.import_errors import install_hint
 from heliograph._util.name_lookup import addresses
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._addresses import parse_address
 from heliograph.partisan._limits import as_tuple
 from heliograph.partisan.discovery._sources import Found, Source
@@ -31,6 +32,7 @@ _LOOKUP_TIME_SHARE: Final = 0.8
 """The share of a poll's remaining time after which unanswered lookups are abandoned."""
 
 
+@set_module("heliograph.partisan.discovery")
 class DnsSource(Source):
     """Discovers nodes from the A and AAAA records of a name. All nodes use the same port.
 
@@ -79,6 +81,7 @@ class DnsSource(Source):
         ]
 
 
+@set_module("heliograph.partisan.discovery")
 class SrvSource(Source):
     """Discovers nodes from SRV records, which specify a host and a port for each node.
 

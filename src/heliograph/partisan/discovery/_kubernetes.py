@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan.discovery._dns import DnsSource, SrvSource
 from heliograph.partisan.discovery._sources import Found, Source
 
@@ -14,6 +15,7 @@ _NAMESPACE_FILE: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount/nam
 """The file in which Kubernetes provides a pod's namespace."""
 
 
+@set_module("heliograph.partisan.discovery")
 class KubernetesSource(Source):
     """Discovers the pods of a Kubernetes headless service through DNS.
 

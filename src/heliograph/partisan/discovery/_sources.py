@@ -12,12 +12,14 @@ from typing import Final
 import anyio
 
 from heliograph._util.files.reading_and_writing import decoded
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._addresses import check_node_name, parse_address
 from heliograph.partisan._limits import as_tuple
 
 _MAX_FILE_BYTES: Final = 1 << 20  # enough for more than ten thousand nodes
 
 
+@set_module("heliograph.partisan.discovery")
 @dataclass(frozen=True, slots=True)
 class Found:
     """A candidate node, as returned by a discovery source.
@@ -42,6 +44,7 @@ def parse_found(text: str) -> Found:
     return Found(address, check_node_name(name) if equals else None)
 
 
+@set_module("heliograph.partisan.discovery")
 class Source(ABC):
     """Base class of discovery sources.
 
@@ -69,6 +72,7 @@ class Source(ABC):
         return f"<{type(self).__name__} {self.text}>"
 
 
+@set_module("heliograph.partisan.discovery")
 class ListSource(Source):
     """A static list of seed nodes.
 
@@ -90,6 +94,7 @@ class ListSource(Source):
         return [*self._nodes]
 
 
+@set_module("heliograph.partisan.discovery")
 class FileSource(Source):
     """A watched file with one `ListSource` entry per line. A `#` starts a comment.
 

@@ -20,6 +20,7 @@ from heapq import heappop, heappush
 from itertools import count
 from typing import Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._limits import as_tuple
 from heliograph.partisan._protocol import MembershipState, NodeCore, ProtocolConfig, inputs
 from heliograph.partisan._protocol.base_core import NAMES, BaseCore
@@ -53,6 +54,7 @@ _STATE_CACHE_SIZE: Final = 100
 _REORDERING_LATENCY_FACTOR: Final = 10  # the extra delay of a reordered frame, in latencies
 
 
+@set_module("heliograph.partisan.simulator")
 @dataclass(frozen=True, slots=True)
 class NetworkConditions:
     """Network conditions. Probabilities are per frame, and times are in nanoseconds."""
@@ -95,6 +97,7 @@ class _Endpoint:
         return self.node.ends.get(self.number) is self
 
 
+@set_module("heliograph.partisan.simulator")
 class SimulatedNode:
     """A simulated node, which keeps its identity across restarts.
 
@@ -136,6 +139,7 @@ class SimulatedNode:
         return [spec.name for spec in self.core.specs()]
 
 
+@set_module("heliograph.partisan.simulator")
 class Network:
     """A simulated network with its nodes, connections and clock.
 

@@ -23,6 +23,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._protocol import MEMBERSHIP, inputs
 from heliograph.partisan.simulator._network import (
     MILLISECOND,
@@ -50,6 +51,7 @@ class _Message(NamedTuple):
     number: int
 
 
+@set_module("heliograph.partisan.simulator")
 @dataclass(slots=True)
 class Outcome:
     """The result of a schedule."""

@@ -32,6 +32,7 @@ from typing import (
     dataclass_transform,
 )
 
+from heliograph._util.public_classes import annotation_of, set_module
 from heliograph.erlang._terms import Atom, Term
 from heliograph.partisan.wire._specs import NodeSpec
 
@@ -59,6 +60,7 @@ class _FieldTypeError(Exception):
     """A field has the wrong type."""
 
 
+@set_module("heliograph.partisan.wire")
 class Message:
     """Base class of the messages."""
 
@@ -216,7 +218,7 @@ def message(where: Where, tag: str) -> Callable[[type[_MessageT]], type[_Message
     def declare(cls: type[_MessageT]) -> type[_MessageT]:
         message_class = shared(cls)
         declared = fields(cast("Any", message_class))  # `shared` has made it a dataclass
-        codecs = [(field.name, _CODECS[str(field.type)]) for field in declared]
+        codecs = [(field.name, _CODECS[annotation_of(field)]) for field in declared]
         if where is Where.MONITOR_CALL:
             codecs.pop(0)  # the caller is part of the envelope
         shape = _Shape(where, Atom(tag), tuple(codecs))

@@ -17,6 +17,7 @@ import re
 from functools import lru_cache
 from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast
 
+from heliograph._util.public_classes import set_module
 from heliograph.erlang._terms import Atom, ImproperList, Term, value
 
 RefKind: TypeAlias = Literal["pid", "ref", "name"]
@@ -54,6 +55,7 @@ class Target(NamedTuple):
         return _to_encoded(self.kind, self.id)
 
 
+@set_module("heliograph.partisan")
 @value
 class RemoteRef:
     """A process, reference or registered name on any node.

@@ -12,6 +12,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Final
 
 from heliograph._util.hosts import format_address
+from heliograph._util.public_classes import set_module
 from heliograph.erlang._terms import Atom, Term, exact
 
 _NAME: Final = Atom("name")
@@ -24,6 +25,7 @@ _MONOTONIC: Final = Atom("monotonic")
 _COMPRESSION: Final = Atom("compression")
 
 
+@set_module("heliograph.partisan.wire")
 @dataclass(frozen=True, slots=True)
 class ListenAddr:
     """An address on which a node listens.
@@ -78,6 +80,7 @@ def _parse_address(numbers: tuple[Term, ...]) -> IPv4Address | IPv6Address:
     return ip_address(packed)
 
 
+@set_module("heliograph.partisan.wire")
 @dataclass(frozen=True, slots=True)
 class ChannelSpec:
     """A channel as declared by its node. An option that was omitted is None.
@@ -137,6 +140,7 @@ _MONOTONIC_TYPES: Final = frozenset({bool, type(None)})
 _COMPRESSION_TYPES: Final = frozenset({bool, int, type(None)})
 
 
+@set_module("heliograph.partisan.wire")
 @dataclass(frozen=True, slots=True, eq=False)
 class NodeSpec:
     """A node's description of itself.

@@ -16,6 +16,7 @@ from numbers import Real
 from pathlib import Path
 from typing import Any, Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.metrics._aggregate import attached
 from heliograph.metrics._shared.directory import check_directory
 from heliograph.metrics.errors import DirectoryError
@@ -27,6 +28,7 @@ _MAX_SLOW_S: Final = 9_000_000_000
 _GENERATE_TOKEN_COMMAND: Final = 'python -c "import secrets; print(secrets.token_urlsafe())"'  # noqa: S105
 
 
+@set_module("heliograph.web")
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Page:
     """Settings of the live page: access control, storage and filters.

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeAlias
 
 from heliograph._plain import digits
 from heliograph._util.files.problems import Where
+from heliograph._util.public_classes import set_module
 from heliograph.apps._beam import NodeConfig
 from heliograph.apps.gateway._config.alarm_limits import AlarmLimits, to_finite_float
 from heliograph.apps.gateway._config.settings import CLUSTER, GATEWAY, GROUP
@@ -85,6 +86,7 @@ class WriteRule:
         return None
 
 
+@set_module("heliograph.apps.gateway")
 @dataclass(frozen=True, slots=True)
 class DeviceConfig:
     """The configuration of one device.
@@ -168,6 +170,7 @@ def differing_options(first: Transport, second: Transport) -> list[str]:
     ]
 
 
+@set_module("heliograph.apps.gateway")
 @dataclass(frozen=True, slots=True)
 class Cluster:
     """The settings with which a gateway joins the others.
@@ -276,6 +279,7 @@ def default_sync_interval(devices: Iterable[DeviceConfig]) -> float:
     return min(_MAX_SYNC_INTERVAL_S, max(1.0, _MAX_UNSYNCED_READINGS / rate))
 
 
+@set_module("heliograph.apps.gateway")
 @dataclass(frozen=True, slots=True)
 class GatewayConfig:
     """The contents of a gateway file.

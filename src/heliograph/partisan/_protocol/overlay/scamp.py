@@ -34,6 +34,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.erlang._terms import term_map
 from heliograph.partisan import overlay as on
 from heliograph.partisan._protocol.overlay.history import insert_bounded
@@ -76,6 +77,7 @@ _ERLANG_KEEP_PROBABILITY: Final = 0.4
 _SENDER_CHECKED: Final = frozenset({ScampPing, KeepSubscription})
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class ScampConfig(Timed):
     """SCAMP timing and limits. Times are `timedelta` or nanoseconds."""

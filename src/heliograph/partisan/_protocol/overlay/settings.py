@@ -6,11 +6,13 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from heliograph._util.public_classes import set_module
 from heliograph.partisan._protocol.time_units import Nanoseconds, Timed
 
 _SECOND: Final = 1_000_000_000
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class XBotConfig(Timed):
     """Settings of the X-BOT overlay optimization."""
@@ -24,6 +26,7 @@ class XBotConfig(Timed):
     These links keep paths short and the overlay connected."""
 
 
+@set_module("heliograph.partisan")
 @dataclass(frozen=True, slots=True)
 class HyParViewConfig(Timed):
     """HyParView's view sizes, walk lengths and timing. Times are `timedelta` or nanoseconds."""

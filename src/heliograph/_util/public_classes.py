@@ -1,0 +1,53 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Give a public class the path that users import it from."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, TypeVar, get_type_hints
+lazy import annotationlib  # the core must load quickly
+lazy from dataclasses import Field
+
+_Class = TypeVar("_Class", bound=type)
+
+
+def set_module(public_module: str) -> Callable[[_Class], _Class]:
+    """Return a decorator that makes a class report `public_module` as its module.
+
+    That name appears in `repr`, in error messages and in pickles, which therefore stay valid when
+    the implementation moves. Put the decorator first, so that it sees the finished class.
+    """
+
+    def decorate(cls: _Class) -> _Class:
+        _anchor_annotations(cls, cls.__module__)
+        cls.__module__ = public_module
+        return cls
+
+    return decorate
+
+
+def annotation_of(field: Field[Any]) -> str:
+    """Return the source text of a dataclass field's annotation, even after `set_module`."""
+    return str(getattr(field.type, "__forward_arg__", field.type))
+
+
+def _anchor_annotations(cls: type, module: str) -> None:
+    """Make a class's string annotations resolve in the module that defines it.
+
+    `typing.get_type_hints` and libraries such as pydantic would otherwise look in `__module__`.
+    """
+    annotations = cls.__annotations__
+    if not annotations:
+        return
+
+    def annotate(requested: int) -> dict[str, Any]:
+        if requested == annotationlib.Format.STRING:
+            return annotationlib.annotations_to_string(annotations)
+        original = type(cls.__name__, (), {"__module__": module, "__annotations__": annotations})
+        return get_type_hints(original, include_extras=True)
+
+    del cls.__annotations__
+    cls.__annotate__ = annotate
+    for name, field in vars(cls).get("__dataclass_fields__", {}).items():
+        if name in annotations and isinstance(field.type, str):
+            field.type = annotationlib.ForwardRef(field.type, module=module, is_class=True)
