@@ -10,7 +10,7 @@ The application attaches handlers to them:
     heliograph.attach("audit", "shop.order.placed", write_audit_line)
 
 The design follows Erlang's `:telemetry` 1.x, and docs/core/erlang-telemetry.md lists the
-differences. The implementation is in `heliograph._core`.
+differences. The `heliograph` package exports these names.
 """
 
 from __future__ import annotations

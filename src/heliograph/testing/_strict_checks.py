@@ -23,7 +23,7 @@ MAX_FINDINGS: Final = 1000
 MAX_LISTED: Final = 30
 MAX_BUFFERED_EVENTS: Final = 100_000
 
-_DISPATCH_MODULES: Final = ("heliograph._core.", "heliograph.testing.", "heliograph._core.api")
+_DISPATCH_MODULES: Final = ("heliograph._core.", "heliograph.testing.")
 
 
 class SourceLine(NamedTuple):

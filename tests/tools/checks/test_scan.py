@@ -73,11 +73,8 @@ def rules(result: Scan) -> list[tuple[str, str]]:
     [
         ("import heliograph\nheliograph.execute('a.b', {})", ["a.b"]),
         ("import heliograph as h\nh.execute('a.b', {})", ["a.b"]),
-        ("import heliograph._core.api\nheliograph._core.api.execute('a.b', {})", ["a.b"]),
-        ("import heliograph._core.api as t\nt.execute('a.b', {})", ["a.b"]),
         ("from heliograph import execute as emit\nemit('a.b', {})", ["a.b"]),
-        ("from heliograph._core import api as telemetry\ntelemetry.execute('a.b', {})", ["a.b"]),
-        ("from heliograph._core.api import execute\nexecute(event='a.b')", ["a.b"]),
+        ("from heliograph import execute\nexecute(event='a.b')", ["a.b"]),
         ("from heliograph import execute\nexecute(measurements={})", ["*"]),
         ("from heliograph import execute\nexecute()", ["*"]),
         ("from heliograph import Event\nEvent('a.b').execute({})", ["a.b"]),

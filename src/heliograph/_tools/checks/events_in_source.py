@@ -30,7 +30,6 @@ from typing import Final, Literal, TypeAlias
 from heliograph._tools.checks.python_modules import Binding, Import, Local, Module, Project, Scope
 from heliograph.catalog._model import SPAN_EVENTS
 
-_API_MODULES: Final = frozenset({"heliograph", "heliograph._core.api"})
 _ATTACH_FUNCTIONS: Final = frozenset({"attach", "attach_many", "on"})
 _API: Final = frozenset(
     {"execute", "span", "traced", "Event", "Span", "Telemetry", "default", *_ATTACH_FUNCTIONS}
@@ -453,12 +452,12 @@ class _Evaluator:
 
     def _find_module(self, name: str, importer: Module) -> Module | _Unscanned:
         """Find a module by name. heliograph's API modules are recognized without being scanned."""
-        is_api = name in _API_MODULES or name == _POLLER[0]
+        is_api = name in {"heliograph", _POLLER[0]}
         module = None if is_api else self._project.find(name, 0, importer)
         return module or _Unscanned(name, importer)
 
     def _from_unscanned(self, package: str, name: str, importer: Module) -> _Value:
-        if (package in _API_MODULES and name in _API) or (package, name) == _POLLER:
+        if (package == "heliograph" and name in _API) or (package, name) == _POLLER:
             return _Api(name)
         if (package, name) == _STREAM:
             return _Api("stream")

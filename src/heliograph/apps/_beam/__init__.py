@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from heliograph._util.import_errors import Extra
 
-with Extra("beam", "heliograph.apps._beam"):
+with Extra("beam", "the BEAM exporter"):
     from heliograph.apps._beam.config import (
         DEFAULT,
         NODES,

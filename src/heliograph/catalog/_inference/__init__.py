@@ -1,2 +1,2 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Scaffolding for new catalogs: a starter template, or a draft inferred from emitted events."""
+"""Names and types for events that no catalog declares, shared by the export and by drafts."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Naming rules for drafted catalogs.
+"""Naming rules for new catalogs, and for events that no catalog declares.
 
 Undeclared events are exported under the same names, so adopting a draft doesn't rename anything in
 the backend.
