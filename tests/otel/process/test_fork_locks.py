@@ -9,7 +9,6 @@ import threading
 from itertools import cycle
 
 import pytest
-from heliograph.otel.metrics import MeterBridge
 from opentelemetry.sdk.metrics import MeterProvider
 
 from heliograph import Telemetry
@@ -17,6 +16,7 @@ from heliograph._util.forks import locks
 from heliograph.metrics import Aggregate, counter, histogram
 from heliograph.metrics._shared.workers import Workers
 from heliograph.otel._propagation.propagator import install_propagator, release_propagator
+from heliograph.otel.metrics import MeterBridge
 from tests.support.processes import run_in_child
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
