@@ -6,10 +6,10 @@
         await meter.read("holding_register", 0, 10)
 
 Requests are sent one at a time, because most devices handle only one and a serial line allows no
-more. Calls keep their order, and polls take turns with them (see `links.scheduler`). After a
-connection failure, the next request reconnects (see `links.connection`). After a timeout, the link
-prevents a late response from being matched to another request (see `links.late_responses`). The
-`links` package holds the implementation.
+more. Calls keep their order, and polls take turns with them (see `_links.scheduler`). After a
+connection failure, the next request reconnects (see `_links.connection`). After a timeout, the link
+prevents a late response from being matched to another request (see `_links.late_responses`). The
+`_links` package holds the implementation.
 
 Under Trio, a link runs on a background asyncio loop. Synchronous applications use `Device`.
 """

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Read, write and encode values by mapping name, using any function that transfers a block.
 
-The operations are sans-I/O generators (`engine.read_operation` and `engine.write_operation`). This
-module contains their synchronous and asynchronous drivers.
+The operations are sans-I/O generators (`_engine.read_operation` and `_engine.write_operation`).
+This module contains their synchronous and asynchronous drivers.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@
 
 Each group runs in its own asyncio task, so a slow or dead device only delays the devices that
 share its link. A failing group is polled with exponential backoff until it responds again.
-While its unit is demoted (see `links.demotion`), most of its cycles fail without a request.
+While its unit is demoted (see `_links.demotion`), most of its cycles fail without a request.
 
 Polling requires asyncio.
 """

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Starts, reuses and replaces bridges, in three steps.
 
-1.  Resolve the call; see `settings.resolution`.
+1.  Resolve the call; see `_settings.resolution`.
 2.  Compare it with the running bridges, and build the new bridge's components.
 3.  Change the process: install the hooks, and swap the new bridge in; see `Bridge.attach`.
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Finds settings that are valid by themselves, but have no effect in combination with others.
 
-They only cause warnings. `config.mistakes` handles the settings that would cause wrong values.
+They only cause warnings. `_config.mistakes` handles the settings that would cause wrong values.
 """
 
 from __future__ import annotations

@@ -29,7 +29,7 @@ from heliograph.catalog._model import (
 )
 
 Values: TypeAlias = dict[str, Any]
-"""A mapping in a catalog file. `loading.grammar` defines its keys."""
+"""A mapping in a catalog file. `_loading.grammar` defines its keys."""
 
 # The loader lists a span event's own fields first, then the implied ones, starting with one of
 # these, and then the fields that it inherits from earlier events.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Build the catalog that a generated module embeds. `loading.module_format` reads it.
+"""Build the catalog that a generated module embeds. `_loading.module_format` reads it.
 
 A library's module may be newer than the application's heliograph, which rejects a whole catalog
 for one unknown key, except under `policy`. The embedded grammar is therefore frozen at 0.4.0, and

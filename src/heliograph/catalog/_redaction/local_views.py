@@ -42,7 +42,7 @@ class Secrets:
         self._routes = SecretRoutes()
 
     def cleaned(self, made: Mapping[str, Any]) -> dict[str, Any]:
-        """Return a redacted copy of a span, log record or series from `panels.display_data`."""
+        """Return a redacted copy of a span, log record or series from `_panels.display_data`."""
         if (
             callable(self._name_source)
             and not (names := self._name_source()) <= self._sensitive_names

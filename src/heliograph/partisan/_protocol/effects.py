@@ -263,7 +263,7 @@ class RequestCanceled(Effect):
     """A peer has canceled a request and no longer expects a response."""
 
     request: int
-    """The `request_number` of the request, or a notice; see `services.draining_peers`."""
+    """The `request_number` of the request, or a notice; see `_services.draining_peers`."""
     peer: Atom | None = None
 
 

@@ -73,7 +73,7 @@ class _FrameEncoder:
 
 
 class Driver:
-    """Assembles a node's transport, and runs the protocol on it. Created by `services.lifecycle`.
+    """Assembles a node's transport, and runs the protocol on it. Created by `_services.lifecycle`.
 
     No component refers to the driver. Those that feed the protocol get `dispatch` as a callback.
     """

@@ -114,7 +114,7 @@ class History:
         worker: Worker,
         numbers: Iterable[Series] = (),
     ) -> None:
-        """Redact and store a batch of data in the format of `panels.display_data`.
+        """Redact and store a batch of data in the format of `_panels.display_data`.
 
         An item that can't be stored, such as one with an out-of-range timestamp, is skipped and
         added to the worker's `dropped` count.

@@ -40,7 +40,7 @@ class LogRow(NamedTuple):
 
     @classmethod
     def from_record(cls, record: Mapping[str, Any]) -> LogRow:
-        """Encode a log record in the format of `panels.display_data`."""
+        """Encode a log record in the format of `_panels.display_data`."""
         return cls(record["severity"], record["trace"], pack_log(record), _find_exception(record))
 
 
