@@ -286,3 +286,20 @@ def test_log_record_outside_of_a_request_shows_its_exception(run_cli, workdir):
     lines = run_cli("search", "--directory", ".").stdout.splitlines()
 
     assert lines[1:] == ["    job.py:3", "    KeyError: 'sku'"]
+
+
+@pytest.mark.parametrize("count", [500, 601])
+def test_long_request_log_reports_its_omitted_records(
+    run_cli: RunCli, tmp_path: Path, count: int
+) -> None:
+    spans = [("t", samples.build_span("GET /import", status="error"))]
+    logs = [samples.build_log(body=f"line {number}", trace_id="t") for number in range(count)]
+    History(tmp_path / FILE_NAME).write(spans, logs, samples.build_worker())
+    command = ("search", "--failed", "--directory", str(tmp_path))
+
+    notices = [line for line in run_cli(*command).output.splitlines() if "omitted" in line]
+    (request,) = json.loads(run_cli(*command, "--json").stdout)["requests"]
+
+    assert notices == (["  (101 of 601 log records omitted)"] if count > 500 else [])
+    assert (len(request["logs"]), request["log_count"]) == (500, count)
+    assert "exact" not in request

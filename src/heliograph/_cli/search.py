@@ -172,7 +172,13 @@ def _search_history(
                 continue
             seen.add(summary["id"])
             failed_spans = [span for span in trace["spans"] if span["status"] == "error"]
-            request = {**summary, "failed": failed_spans, "logs": trace["logs"]}
+            request = {
+                **summary,
+                "failed": failed_spans,
+                "logs": trace["logs"],
+                "log_count": trace["log_count"],
+            }
+            del request["exact"]  # only the page ranks its results
             matches.results.append(_Result("request", request))
 
 
@@ -194,6 +200,8 @@ def _format_request(request: Mapping[str, Any]) -> Iterator[str]:
             yield f"  failed: {span['name']}"
             for reason in new_reasons:
                 yield from _format_stack_trace(reason)
+    if omitted := request["log_count"] - len(request["logs"]):
+        yield f"  ({omitted} of {request['log_count']} log records omitted)"
     # An exception that the application handled itself only appears in a log record.
     printed = {_exception_key(event) for span in request["failed"] for event in span["events"]}
     for log in request["logs"]:

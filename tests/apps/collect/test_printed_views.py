@@ -506,6 +506,8 @@ def test_span_json_has_all_fields() -> None:
         "events": [{"time": 1, "name": "retry", "attributes": {"least": "-Infinity"}}],
         "links": [{"trace_id": TRACE_ID, "span_id": "c", "attributes": {}}],
         "trace_state": "",
+        "dropped_attributes": 0,
+        "dropped_events": 0,
         "flags": 1,
         "resource": {"service.name": "shop"},
         "scope": {

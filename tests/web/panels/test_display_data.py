@@ -36,7 +36,7 @@ def test_exception_after_many_span_events_is_the_failure(history):
     stored = history.trace("t")
     assert stored["failure"] == "KeyError: 'A-17'"
     names = [event["name"] for event in stored["spans"][0]["events"]]
-    assert names == [*["item.checked"] * 7, "exception"]
+    assert names == [*["item.checked"] * 7, "exception", "…"]
 
 
 def test_status_after_many_attributes_is_stored(history):

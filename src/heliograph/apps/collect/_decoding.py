@@ -193,6 +193,8 @@ def _span(source: Source, span: trace_pb2.Span) -> Span:
         ),
         trace_state=span.trace_state,
         flags=span.flags,
+        dropped_attributes=span.dropped_attributes_count,
+        dropped_events=span.dropped_events_count,
     )
 
 

@@ -101,6 +101,8 @@ class Span:
         links: Links to related spans.
         trace_state: The W3C `tracestate` value.
         flags: The span flags, of which bit 0 means sampled.
+        dropped_attributes: The number of attributes that the sender's span limits dropped.
+        dropped_events: The number of events that they dropped.
     """
 
     source: Source
@@ -118,6 +120,8 @@ class Span:
     links: tuple[SpanLink, ...]
     trace_state: str
     flags: int
+    dropped_attributes: int = 0
+    dropped_events: int = 0
 
     @property
     def duration(self) -> int:

@@ -273,6 +273,8 @@ def _convert_span(span: Any, context: SpanContext) -> tuple[str, dict[str, Any]]
         attributes=span.attributes or {},
         events=[(event.timestamp, event.name, event.attributes or {}) for event in span.events],
         links=len(span.links),
+        dropped_attributes=span.dropped_attributes,
+        dropped_events=span.dropped_events,
     )
     return f"{context.trace_id:032x}", converted
 

@@ -38,6 +38,8 @@ _MAX_REDACTED_LENGTH: Final = 8192
 _MAX_NAME_LENGTH: Final = 120
 _MAX_SPANS: Final = 200
 _MAX_SPAN_EVENTS: Final = 8
+_OMITTED: Final = "…"
+"""The key of the attribute, and the name of the event, that count a span's omitted ones."""
 _MAX_EXACT_JS_INTEGER: Final = 2**53
 _STACKTRACE: Final = "exception.stacktrace"
 _MAX_KEY_LENGTH: Final = 400
@@ -81,8 +83,22 @@ def span(
     attributes: Mapping[str, Any],
     events: Iterable[_SpanEvent] = (),
     links: int = 0,
+    dropped_attributes: int = 0,
+    dropped_events: int = 0,
 ) -> dict[str, Any]:
-    """Return the display form of a span. Times are Unix timestamps in nanoseconds."""
+    """Return the display form of a span. Times are Unix timestamps in nanoseconds.
+
+    The dropped counts are those of the SDK's span limits. They are added to what is omitted here.
+    """
+    shown_attributes = _attributes(attributes)
+    if dropped_attributes:
+        truncated = len(attributes.keys() - shown_attributes.keys())
+        shown_attributes[_OMITTED] = f"{dropped_attributes + truncated} more"
+    all_events = list(events)
+    shown_events = _select_events(all_events)
+    if omitted_events := dropped_events + len(all_events) - len(shown_events):
+        # A marker keeps the storage format, which workers of different versions may share.
+        shown_events.append((end, _OMITTED, {"count": omitted_events}))
     return {
         "id": span_id,
         "parent": parent_id,
@@ -96,14 +112,14 @@ def span(
         "retry": any(
             _is_at_least(attributes.get(key), minimum) for key, minimum in _RETRY_THRESHOLDS.items()
         ),
-        "attributes": _attributes(attributes),
+        "attributes": shown_attributes,
         "events": [
             {
                 "at": time,
                 "name": _shorten_name(event_name),
                 "attributes": _attributes(event_attributes),
             }
-            for time, event_name, event_attributes in _select_events(list(events))
+            for time, event_name, event_attributes in shown_events
         ],
         "links": links,
     }

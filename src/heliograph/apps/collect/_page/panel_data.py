@@ -45,6 +45,8 @@ def span(received: Span, name: Callable[[Source], str] = sender) -> dict[str, An
         attributes=received.attributes,
         events=[(event.time, event.name, event.attributes) for event in received.events],
         links=len(received.links),
+        dropped_attributes=received.dropped_attributes,
+        dropped_events=received.dropped_events,
     )
 
 

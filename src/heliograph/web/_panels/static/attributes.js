@@ -2,7 +2,7 @@
 // The attribute table of a span or log event, and stack traces whose library frames can be expanded.
 
 import { h } from "./dom.js";
-import { plain } from "./format.js";
+import { number, plain, plural } from "./format.js";
 
 export const STACK = "exception.stacktrace";
 // A line such as "(2 frames of flask)", and the locations of those frames.
@@ -27,6 +27,11 @@ function stackTrace(stack) {
     nodes.push(foldedFrames(summary, locations), followingText);
   }
   return nodes;
+}
+
+/** Returns the text for the marker that follows a span's events if some were omitted, or null for a real event. */
+export function omittedEventsNote({ name, attributes: { count } }) {
+  return name === "…" && count ? `${plural(number(count), "more event")} not shown` : null;
 }
 
 export function attributeTable(attributes) {

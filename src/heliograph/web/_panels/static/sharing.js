@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Sharing a trace: copies a permalink, or a Markdown summary for a ticket, to the clipboard.
 
-import { STACK, withoutFoldedFrames } from "./attributes.js";
+import { omittedEventsNote, STACK, withoutFoldedFrames } from "./attributes.js";
 import { h, say } from "./dom.js";
 import { duration, plain, plural, severity } from "./format.js";
 
@@ -66,7 +66,7 @@ function spanLines({ span, depth }, logs, seenStacks) {
   const error = span.status === "error" ? `  error ${span.message}` : "";
   const details = [
     ...attributeLines(span.attributes, seenStacks),
-    ...span.events.flatMap((event) => section(`${event.name} at ${duration(event.at)}`, event.attributes, seenStacks)),
+    ...span.events.flatMap((event) => omittedEventsNote(event) ?? section(`${event.name} at ${duration(event.at)}`, event.attributes, seenStacks)),
     ...logs.filter((log) => log.span === span.id).flatMap((log) => logLines(log, seenStacks)),
   ];
   return indent([`${span.name}  ${duration(span.took)}${error}`, ...indent(details, 1)], depth);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The waterfall view of one trace: a header with its failure, and a row for each span and log event.
 
-import { attributeTable, failedCode } from "./attributes.js";
+import { attributeTable, failedCode, omittedEventsNote } from "./attributes.js";
 import { h } from "./dom.js";
 import { clock, datePrefix, describeFailure, duration, minuteTime, number, plain, plural, severity } from "./format.js";
 import { sharing } from "./sharing.js";
@@ -61,6 +61,12 @@ function collapsedRow(summary, renderContent) {
   return row;
 }
 
+function renderEvent(event) {
+  const note = omittedEventsNote(event);
+  if (note) return h("p", { class: "quiet" }, note);
+  return h("div", {}, h("p", {}, h("b", {}, event.name), ` at ${duration(event.at)}`), attributeTable(event.attributes));
+}
+
 function spanDetails(span) {
   const facts = [
     span.label && span.name,
@@ -69,8 +75,6 @@ function spanDetails(span) {
     `from ${span.from}`,
     `starts at ${duration(span.start)}`,
   ];
-  const renderEvent = (event) =>
-    h("div", {}, h("p", {}, h("b", {}, event.name), ` at ${duration(event.at)}`), attributeTable(event.attributes));
   return h(
     "div",
     { class: "about" },
