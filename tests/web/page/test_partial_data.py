@@ -3,22 +3,63 @@
 
 from __future__ import annotations
 
+import signal
 import sqlite3
+import sys
 import time
 from contextlib import closing
+from urllib.request import Request, urlopen
 
 import pytest
+from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
+from heliograph.apps.collect import Receiver
 from heliograph.apps.collect._page import ReceivedPage
 from heliograph.apps.collect._receiver import Address
 from heliograph.web._history import Series, Worker
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
+from tests.support.processes import background_process, read_line
 from tests.web.page.layout_checks import text_is_visible, wait_across_reload, wait_for_text
 
 pytestmark = pytest.mark.slow
 
 HOUR_MS = 3_600_000
 GAUGE = {"name": "queue", "unit": "1", "about": "", "kind": "gauge", "attributes": {}}
+TOKEN = "a-token-for-this-test"
+# A service whose only span exceeds the limits of both the SDK and the page. It prints its port.
+SERVICE = """
+from wsgiref.simple_server import WSGIRequestHandler, make_server
+
+from opentelemetry import trace
+
+from heliograph import otel, web
+
+otel.configure("none", service_name="shop", auto_instrument=True)
+app = web.wsgi(page=web.Page(directory="page"))
+with trace.get_tracer("shop").start_as_current_span("import") as span:
+    span.set_attributes({f"column.{number}": number for number in range(150)})
+    for number in range(200):
+        span.add_event("row.checked")
+        if number == 100:
+            span.record_exception(ValueError("invalid row"))
+WSGIRequestHandler.log_message = lambda *_: None
+with make_server("127.0.0.1", 0, app) as server:
+    print(server.server_port)
+    server.serve_forever()
+"""
+
+
+@pytest.fixture
+def service(chromium, tmp_path):
+    """Run `SERVICE`, and yield its process and its page, which shows the span."""
+    command = (sys.executable, "-c", SERVICE)
+    variables = {"HELIOGRAPH_PAGE_TOKEN": TOKEN}
+    with background_process(*command, cwd=tmp_path, **variables) as process:
+        lines = iter(lambda: read_line(process), "")
+        port = next(int(line) for line in lines if line.strip().isdigit())
+        with chromium.page(f"http://127.0.0.1:{port}/#token={TOKEN}") as page:
+            wait_across_reload(page, "document.querySelector('#waterfall .span')")
+            yield process, page
 
 
 @pytest.fixture
@@ -148,6 +189,36 @@ def test_long_request_log_shows_its_errors_its_end_and_the_omitted_count(chromiu
         assert "102 earlier log events omitted" in page.wait("window.copied")
 
 
+def test_span_counts_its_omitted_attributes_and_events(service):
+    _, page = service
+    page.click("#waterfall .span summary")
+    details = page.text("#waterfall .span .about")
+    assert "…\n22 more" in details
+    assert "invalid row" in details
+    assert details.endswith("193 more events not shown")
+
+    page.do("void (document.oncopy = () => (window.copied = document.activeElement.value))")
+    page.click("#waterfall .links button:nth-child(2)")
+    assert "193 more events not shown" in page.wait("window.copied")
+
+
+def test_received_span_counts_what_its_sender_dropped(chromium, received):
+    request = ExportTraceServiceRequest()
+    spans = request.resource_spans.add().scope_spans.add().spans
+    span = spans.add(trace_id=b"t" * 16, span_id=b"s" * 8, name="import")
+    span.dropped_attributes_count = 5
+    span.dropped_events_count = 1
+    for number in range(130):
+        span.attributes.add(key=f"column.{number}").value.int_value = number
+    with Receiver(received.take) as receiver:
+        exporter_url = f"http://{receiver.http}/v1/traces"
+        headers = {"Content-Type": "application/x-protobuf"}
+        urlopen(Request(exporter_url, request.SerializeToString(), headers)).close()
+    with chromium.page(received.url) as page:
+        wait_for_text(page, "#waterfall .span", "1 more event not shown")
+        assert "…7 more" in page.do("document.querySelector('#waterfall .span').textContent")
+
+
 def test_lists_say_that_they_only_have_recent_items(chromium, received):
     spans = [(f"t{number}", build_request()) for number in range(250)]
     logs = [build_log(body=f"line {number}") for number in range(350)]
@@ -219,6 +290,26 @@ def test_scrolled_phone_shows_that_the_server_is_down(chromium):
         page.click("#trace-list [data-id=t1]")
         page.wait("document.querySelector('#waterfall .empty')")
         assert page.text("#waterfall") == "The server isn't responding."
+
+
+def test_hung_server_is_not_shown_as_live_until_the_request_times_out(service):
+    process, page = service
+    page.wait("document.querySelector('#stream.live')")
+    page.do(
+        """void (fetch = ((send) => (...request) => send(...request).catch((error) => {
+            window.hasTimedOut = true;
+            throw error;
+        }))(fetch))"""
+    )
+    process.send_signal(signal.SIGSTOP)
+    try:
+        wait_for_text(page, "#stream", "no response since")
+        assert not page.do("window.hasTimedOut")
+        assert page.text("#overview-title") == "Current status unknown"
+    finally:
+        process.send_signal(signal.SIGCONT)
+    page.wait("document.querySelector('#stream.live')")
+    wait_for_text(page, "#minutes", "now")
 
 
 def test_tabs_are_large_enough_to_tap(chromium, received):

@@ -16,7 +16,7 @@ addEventListener("hashchange", followHash);
 const store = new Store();
 const instance = new Instance();
 const ask = (path, signal) => instance.ask(path, signal);
-// When polling started to fail, or null while it succeeds.
+// When polling started to fail or a response became overdue, or null while it succeeds.
 let lostAt = null;
 let search = null;
 const traces = tracesPanel(store, {
@@ -166,7 +166,7 @@ function latest() {
   return ask("latest");
 }
 
-const pollNow = poll(latest, (update) => {
+function applyUpdate(update) {
   if (update.hello) {
     const isOtherDatabase = cursor && update.hello.anew;
     cursor = update.seen;
@@ -178,4 +178,6 @@ const pollNow = poll(latest, (update) => {
   }
   showConnectionState(update);
   scheduleRedraw();
-});
+}
+
+const pollNow = poll(latest, applyUpdate, () => showConnectionState({ state: "lost" }));

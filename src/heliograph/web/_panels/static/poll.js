@@ -6,6 +6,8 @@ import { address } from "./dom.js";
 const POLL_INTERVAL_MS = 2000;
 const MAX_BACKOFF_MS = 15000;
 const REQUEST_TIMEOUT_MS = 20000;
+// A hung server still accepts connections, so the page must stop presenting its data as current long before the timeout.
+const OVERDUE_MS = 3000;
 // Without a limit, one slow response would freeze a panel for many minutes while the page says "live".
 const MAX_THROTTLE_MS = 30000;
 
@@ -44,16 +46,19 @@ export function throttle(task) {
  * Polls until the page is closed, pausing while it is hidden.
  *
  * `next()` resolves to an update. `report` is called with the update and `state: "live"`, or with `state: "lost"` and
- * the `error`. Returns a function that polls immediately, for use when the filters change.
+ * the `error`. `onOverdue` is called if neither happens in time, and the request continues.
+ * Returns a function that polls immediately, for use when the filters change.
  */
-export function poll(next, report) {
+export function poll(next, report, onOverdue) {
   let delay = POLL_INTERVAL_MS;
   let timer = 0;
+  let overdueTimer = null;
   let latestPoll = 0;
 
   async function pollOnce() {
     const thisPoll = ++latestPoll;
     clearTimeout(timer);
+    overdueTimer ??= setTimeout(onOverdue, OVERDUE_MS); // a poll that supersedes another keeps its deadline
     try {
       const update = await next();
       if (thisPoll !== latestPoll) return;
@@ -64,6 +69,8 @@ export function poll(next, report) {
       delay = Math.min(MAX_BACKOFF_MS, 2 * delay);
       report({ state: "lost", error });
     }
+    clearTimeout(overdueTimer);
+    overdueTimer = null;
     if (document.hidden) document.addEventListener("visibilitychange", pollOnce, { once: true });
     else timer = setTimeout(pollOnce, delay);
   }

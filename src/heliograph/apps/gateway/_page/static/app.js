@@ -29,10 +29,9 @@ let demoBanner = null;
 // The demo is polled more often, because it changes quickly and its result is only served briefly.
 const DEMO_POLL_INTERVAL_MS = 1000;
 let demoTimer = 0;
-// When a request counts as slow, and when as failed. Without a timeout, an unplugged cable would go unnoticed for long.
+// After this time without a response, the status changes from "live" to "waiting".
 const SLOW_RESPONSE_MS = 1000;
-const RESPONSE_TIMEOUT_MS = 8000;
-const responseTimers = [];
+let slowResponseTimer = null;
 const isLost = () => document.body.className === "lost";
 const fetchState = stateFetcher();
 
@@ -299,13 +298,9 @@ function render() {
 }
 
 async function refreshState() {
-    if (!responseTimers.length) {
-        const onSlowResponse = () => {
-            if (!isLost()) showConnectionState("waiting");
-        };
-        responseTimers.push(setTimeout(onSlowResponse, SLOW_RESPONSE_MS));
-        responseTimers.push(setTimeout(() => showConnectionState("lost"), RESPONSE_TIMEOUT_MS));
-    }
+    slowResponseTimer ??= setTimeout(() => {
+        if (!isLost()) showConnectionState("waiting");
+    }, SLOW_RESPONSE_MS);
     const state = await fetchState(selectedDeviceName());
     demoBanner = state.story;
     if (state.devices) plant = new Plant(state);
@@ -366,11 +361,17 @@ document.addEventListener("visibilitychange", () => {
     if (plant) document.title = title();
 });
 
-const pollNow = poll(refreshState, ({ connection = "lost", error }) => {
+function showPollResult({ connection = "lost", error }) {
     if (error?.status === 401) location.reload(); // the session has expired, so show the login form
     showConnectionState(connection, error);
-    for (const timer of [...responseTimers.splice(0), demoTimer]) clearTimeout(timer);
+    for (const timer of [slowResponseTimer, demoTimer]) clearTimeout(timer);
+    slowResponseTimer = null;
     if (demoBanner && !demoBanner.ended && !error) demoTimer = setTimeout(pollNow, DEMO_POLL_INTERVAL_MS);
     if (plant && !at("main").hasChildNodes()) navigate();
     else render();
+}
+
+const pollNow = poll(refreshState, showPollResult, () => {
+    showConnectionState("lost");
+    render();
 });
