@@ -367,6 +367,25 @@ def test_page_includes_a_peers_traffic_until_the_peer_is_killed(tmp_path: Path) 
         assert (state["clients"], state["writes"], state["sending"]) == ([], [write], [])
 
 
+@virtual_time
+async def test_failure_to_join_is_not_listed_once_the_peer_has_connected(tmp_path: Path) -> None:
+    one, two = "g1@127.0.0.1", "g2@127.0.0.1"
+    seeds = {name: f"127.0.0.1:{free_port()}" for name in (one, two)}
+    (tmp_path / "peer").mkdir()
+    async with serve_device(tmp_path, SCHEMA) as (_, config):
+
+        def member(name: str) -> dict[str, Any]:
+            return {**config, "cluster": {"name": name, "listen": seeds[name], "seeds": seeds}}
+
+        async with run_gateway(tmp_path, {**member(one), "page": "127.0.0.1:0"}) as first:
+            await first.wait_for_page(lambda state: state["problems"])
+            async with run_gateway(tmp_path / "peer", member(two)):
+                await async_wait_until(lambda: two in first.gateway.state()["gateways"])
+                state = await first.page()
+    assert [gateway["name"] for gateway in state["gateways"]] == [one, two]
+    assert state["problems"] == []
+
+
 def test_peer_rows_are_truncated_validated_and_expire(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

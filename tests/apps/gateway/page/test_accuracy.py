@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from datetime import datetime, timedelta
@@ -16,7 +17,7 @@ import pytest
 from heliograph.modboss.virtual import Refuse, VirtualDevice
 from tests.apps.demo.browser import Browser, Page
 from tests.apps.gateway.page.sample_plants import make_unresponsive, sample_plant, serve_plant
-from tests.support.gateway import RunningGateway, run_gateway, serve_device
+from tests.support.gateway import RunningGateway, run_cluster, run_gateway, serve_device
 from tests.support.virtual_time import real_time
 
 pytestmark = pytest.mark.slow
@@ -188,6 +189,24 @@ def test_dead_gateway_is_evident_on_a_scrolled_page(chromium: Browser, width: in
         assert "flow_temp was 82.4 °C" in page.text("#needs")
 
 
+def test_hung_gateways_values_are_old_within_three_seconds(chromium: Browser) -> None:
+    with serve_plant(sample_plant(3)) as url, chromium.page(url) as page:
+        page.wait("document.querySelector('.live .card')")
+        page.call("Fetch.enable")  # the browser stalls every request
+        page.wait("document.querySelector('body.waiting')")
+        # Timers fire in the order of their deadlines, however busy the machine is.
+        assert page.do(
+            """new Promise((resolve) => {
+                const check = () => document.querySelector('#lost') && resolve(true);
+                new MutationObserver(check).observe(document.body, {attributes: true});
+                check();
+                setTimeout(resolve, 3000, false);
+            })"""
+        )
+        assert page.text("#verdict") == "No current data for 3 devices"
+        assert page.count(".now:not(.old)") == 0
+
+
 def test_outage_of_a_device_is_not_extrapolated_without_the_gateway(chromium: Browser) -> None:
     state = sample_plant(3)
     make_unresponsive(state["devices"][0], state["now"], 0)
@@ -228,6 +247,46 @@ async def test_card_says_how_many_values_it_omits(chromium: Browser, tmp_path: P
     async with gateway_with_page(tmp_path, f"input_registers:{rows}", {}) as (run, _):
         assert "4 of 17 values" in await read_page(chromium, run)
         assert "of 17 values" not in await read_page(chromium, run, "#device=pump")
+
+
+def test_tile_says_how_many_values_it_omits(chromium: Browser) -> None:
+    state = sample_plant(9)
+    first, second, third, *_ = state["devices"]
+    first["value_count"] = 17
+    second["values"].append({**second["values"][0], "name": "return_temp"})
+    second["value_count"] = 5
+    third["value_count"] = 4
+    with serve_plant(state) as url, chromium.page(url) as page:
+        page.wait("document.querySelector('.tile')")
+        assert texts(page, ".tile .omitted") == ["4 of 17 values", "4 of 5 values"]
+
+
+@real_time
+async def test_page_says_how_many_problems_a_peer_omits(chromium: Browser, tmp_path: Path) -> None:
+    def read_problems(url: str) -> str:
+        with chromium.page(url) as page:
+            page.wait("document.querySelector('#more')")
+            page.click("#more")
+            return page.text("#needs")
+
+    def has_all_problems(state: dict[str, Any]) -> bool:
+        return any(gateway.get("problems") == 53 for gateway in state["gateways"])
+
+    with socket.socket() as unreachable:
+        unreachable.bind(("127.0.0.1", 0))  # it doesn't listen, so it refuses connections
+        address = f"127.0.0.1:{unreachable.getsockname()[1]}"
+        seeds = {f"absent{number}@127.0.0.1": address for number in range(53)}
+        async with serve_device(tmp_path, "input_registers: {temp: {address: 0}}") as (_, config):
+            configs = {
+                "g1@127.0.0.1": {**config, "page": "127.0.0.1:0"},
+                "g2@127.0.0.1": {**config, "cluster": {"seeds": seeds}},
+            }
+            async with run_cluster(tmp_path, configs) as gateways:
+                first = gateways["g1@127.0.0.1"]
+                await first.wait_for_page(has_all_problems)
+                text = await asyncio.to_thread(read_problems, await first.page_url())
+    assert text.count("could not join") == 50
+    assert "g2: 3 more problems not shown" in text
 
 
 @real_time

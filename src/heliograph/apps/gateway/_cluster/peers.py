@@ -344,8 +344,11 @@ class Peers:
 
     # -- Membership -------------------------------------------------------------------------------
 
+    def _describe_seed(self, name: str) -> str:
+        return f"{name} at {self._seeds[name]}"
+
     async def _join(self, name: str, address: str) -> None:
-        about = f"{name} at {address}"
+        about = self._describe_seed(name)
         while True:
             try:
                 await self._node.join(name, address, timeout=_JOIN_TIMEOUT_S)
@@ -400,6 +403,8 @@ class Peers:
     def _on_hello(self, name: str) -> None:
         if name not in self.living:
             self.living.add(name)
+            if name in self._seeds:  # it may have connected before the next attempt to join it
+                self.seed_errors.pop(self._describe_seed(name), None)
             self._send_alarms_and_set_points(name)
             self._rebalanced_files.pop(name, None)
         file = self.files.get(name)

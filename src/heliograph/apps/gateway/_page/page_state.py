@@ -357,6 +357,7 @@ class PageState:
                 row["state"] = "here" if name == self._gateway_name else "running"
                 row["since"] = summary["since"]
                 row["clients"] = summary["clients"]
+                row["problems"] = summary.get("problems", 0)  # older versions don't send it
             rows.append(row)
         for name, outage in self._outages.items():
             row = {
@@ -374,17 +375,30 @@ class PageState:
     def _local_report(self) -> Report:
         """Return this gateway's export status, clients, writes and problems."""
         clients = self._clients()
+        problems = self._problems()
+        totals = {"clients": len(clients), "problems": len(problems)}
         return {
-            "gateway": [{"since": to_ms(self._started_at), "clients": len(clients)}],
+            "gateway": [{"since": to_ms(self._started_at), **totals}],
             "sending": self._export_status.state(),
             "clients": clients,
             "writes": list(self._event_stats.writes),
-            "problems": self._problems(),
+            "problems": problems,
         }
 
     def _problems(self) -> list[Row]:
-        problems = [row for row in self._health.state() if not self._is_shown_elsewhere(row)]
+        problems = [
+            row
+            for row in self._health.state()
+            if not self._is_shown_elsewhere(row) and not self._is_resolved(row)
+        ]
         return self._event_stats.file_problems + problems
+
+    def _is_resolved(self, problem: Row) -> bool:
+        """Return whether a seed has joined since the component health was last updated."""
+        peers = self._fleet.peers
+        if problem["part"] != "peer" or peers is None:
+            return False
+        return problem["about"] not in peers.seed_errors
 
     def _is_shown_elsewhere(self, problem: Row) -> bool:
         """Return whether the page shows a problem with its line, its gateway or the broker."""

@@ -139,6 +139,20 @@ function problemEntries(plant) {
     }));
 }
 
+function omittedProblemEntries(plant) {
+    return plant.gateways.flatMap(({ name, problems: total = 0 }) => {
+        const shown = plant.problems.filter((problem) => problem.gateway === name).length;
+        if (total <= shown) return [];
+        return {
+            key: `problems ${name}`,
+            chip: ["warn", "problem"],
+            to: "#",
+            what: `${plant.shortName(name)}: ${plural(total - shown, "more problem")} not shown`,
+            hint: `It only reports its first ${shown} to other gateways. See its log for the rest.`,
+        };
+    });
+}
+
 function slowLineEntries(plant) {
     // An unresponsive device's timeouts slow down its line, but that device already has its own entry.
     const linesWithTimeouts = new Set(
@@ -259,6 +273,7 @@ export function attentionEntries(plant) {
         rejectionEntries,
         downGatewayEntries,
         problemEntries,
+        omittedProblemEntries,
         slowLineEntries,
         backlogEntries,
         implausibleEntries,

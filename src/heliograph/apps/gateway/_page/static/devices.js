@@ -76,8 +76,8 @@ export function currentValue(plant, device, value, text = formatValue(value)) {
 }
 
 /** A note for a device of which only some values are shown. */
-export const omittedValuesNote = ({ values, value_count: total }) =>
-    values.length < total && h("span", { class: "under omitted" }, `${values.length} of ${total} values`);
+export const omittedValuesNote = ({ values, value_count: total }, shown = values.length) =>
+    shown < total && h("span", { class: "under omitted" }, `${shown} of ${total} values`);
 
 /** Lets a long name wrap after its underscores. Truncating it would hide the end, where similar names differ. */
 export const wrappable = (text) => text.split(/(?<=_)/).flatMap((word, index) => (index ? [h("wbr"), word] : word));
@@ -97,21 +97,21 @@ function deviceHeader(plant, device) {
 }
 
 function tile(plant, device) {
+    const values = device.values.slice(0, VALUES_PER_TILE);
     return h(
         "a",
         { class: `tile ${plant.status(device)}`, href: deviceLink(device.name), "data-key": device.name },
         deviceHeader(plant, device),
-        device.values
-            .slice(0, VALUES_PER_TILE)
-            .map((value) =>
-                h(
-                    "span",
-                    { class: `value${value.alarm ? " alarm" : ""}` },
-                    valueName(value),
-                    sparkline(value),
-                    currentValue(plant, device, value),
-                ),
+        values.map((value) =>
+            h(
+                "span",
+                { class: `value${value.alarm ? " alarm" : ""}` },
+                valueName(value),
+                sparkline(value),
+                currentValue(plant, device, value),
             ),
+        ),
+        omittedValuesNote(device, values.length),
     );
 }
 
