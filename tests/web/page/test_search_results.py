@@ -47,6 +47,16 @@ def test_whole_word_match_is_listed_first_and_opened(chromium, received, newer_c
         wait_for_text(page, "#waterfall", "/orders/4711 200")
 
 
+def test_whole_word_match_is_found_behind_a_full_list_of_longer_words(chromium, received):
+    newer = {f"t{number}": f"4711{number}" for number in range(450)}
+    write_orders(received.history, {"wanted": 4711, **newer})
+    with chromium.page(received.url) as page:
+        wait_for_text(page, "#waterfall", "/orders/")
+        page.write("#search-text", "4711")
+        wait_for_text(page, "#search-status", "201 traces, 0 log events and more")
+        assert page.do("location.hash") == "#trace=wanted"
+
+
 def test_search_without_matches_closes_the_open_request(chromium, received):
     write_orders(received.history, {"t1": 4711})
     with chromium.page(f"{received.url}#trace=t1") as page:

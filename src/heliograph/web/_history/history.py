@@ -332,6 +332,7 @@ class History:
         begin: str = "",
         most: int = 100,
         seconds: float = 0.5,
+        whole_words: bool = False,
         only: Mapping[str, str] = _NO_FILTER,
     ) -> dict[str, Any]:
         """Return the traces and log records that contain every word of a query, newest first.
@@ -344,11 +345,14 @@ class History:
             begin: The `rest` cursor of a previous result, to continue that search.
             most: The maximum number of matches among spans, and among log records.
             seconds: The time limit. An incomplete search returns a cursor in `rest`.
+            whole_words: Whether to skip matches within longer words.
             only: Field values that requests must match.
         """
         with connected(self.file) as connection:
             apply_filter(connection, only)
-            matches = search(connection, text, cursor=begin, limit=most, timeout=seconds)
+            matches = search(
+                connection, text, cursor=begin, limit=most, timeout=seconds, whole_words=whole_words
+            )
             logs = [
                 (row_id, unpack_log(data))
                 for row_id in matches.logs

@@ -44,15 +44,21 @@ class SearchResult:
 
 
 def search(
-    connection: sqlite3.Connection, text: str, *, cursor: str = "", limit: int, timeout: float
+    connection: sqlite3.Connection,
+    text: str,
+    *,
+    cursor: str = "",
+    limit: int,
+    timeout: float,
+    whole_words: bool = False,
 ) -> SearchResult:
     """Find traces and log records that contain every word of a query.
 
     Matching is case-insensitive, and `order.id=4711` also matches an attribute. A trace's words may
     be spread over its spans and log records. To continue a previous search, pass its `rest` as
-    `cursor`.
+    `cursor`. With `whole_words`, 4711 doesn't match 47110.
     """
-    query = _Query(text)
+    query = _Query(text, whole_words=whole_words)
     deadline = time.monotonic() + timeout
     span_cursor, _, log_cursor = cursor.partition("-")
     logs = _Scan(connection, query, "log", _parse_cursor(log_cursor))
@@ -65,14 +71,8 @@ def search(
 
 def has_whole_words(connection: sqlite3.Connection, trace_id: str, text: str) -> bool:
     """Return whether a trace has every word of a query as a whole word: 4711, but not 47110."""
-    query = _Query(text)
-    missing = query.terms
-    for (data,) in connection.execute(_SELECT_TRACE_CONTENT, {"id": trace_id}):
-        content = query.lowercase_text(data)
-        missing = [term for term in missing if not _has_whole_word(content, term)]
-        if not missing:
-            return True
-    return False
+    query = _Query(text, whole_words=True)
+    return query.is_in_trace(connection, trace_id, query.terms)
 
 
 def _has_whole_word(text: bytes, term: _Term) -> bool:
@@ -97,9 +97,10 @@ def _parse_cursor(digits: str) -> int:
 class _Query:
     """A parsed query. Its `terms` start with the longest word, which is probably the rarest."""
 
-    def __init__(self, text: str) -> None:
+    def __init__(self, text: str, *, whole_words: bool) -> None:
         words = sorted(_split_words(text.lower()), key=len, reverse=True)
         self.terms = [_parse_term(word) for word in words]
+        self._whole_words = whole_words
         self._is_ascii = text.isascii()
         self._may_contain_id = any(len(word) >= _SPAN_ID_LENGTH for word in words)
 
@@ -109,9 +110,21 @@ class _Query:
         # `bytes.lower` only converts ASCII letters, but it avoids decoding every row.
         return text.lower() if self._is_ascii else text.decode().lower().encode()
 
+    def find_missing(self, terms: Sequence[_Term], text: bytes) -> list[_Term]:
+        """Return the terms that a text doesn't contain."""
+        if self._whole_words:
+            return [term for term in terms if not _has_whole_word(text, term)]
+        return [term for term in terms if not any(form in text for form in term)]
 
-def _find_missing(terms: Sequence[_Term], text: bytes) -> list[_Term]:
-    return [term for term in terms if not any(form in text for form in term)]
+    def is_in_trace(
+        self, connection: sqlite3.Connection, trace_id: str, terms: Sequence[_Term]
+    ) -> bool:
+        """Return whether a trace's spans and log records contain all of `terms`."""
+        for (data,) in connection.execute(_SELECT_TRACE_CONTENT, {"id": trace_id}):
+            if not terms:
+                break
+            terms = self.find_missing(terms, self.lowercase_text(data))
+        return not terms
 
 
 def _split_words(text: str) -> list[str]:
@@ -185,7 +198,7 @@ class _Scan:
         # Every match has a row with the first term, so only those rows cause further queries.
         if terms and not any(form in text for form in terms[0]):
             return
-        missing = _find_missing(terms, text)
+        missing = self._query.find_missing(terms, text)
         if not missing and self._returns_rows:
             self.row_ids.append(row_id)
         if trace_id is not None and trace_id not in self._checked_traces:
@@ -197,8 +210,4 @@ class _Scan:
         """Return whether a trace passes the connection's filter and contains all of `terms`."""
         if not self._connection.execute("SELECT 1 FROM trace WHERE id = ?", (trace_id,)).fetchone():
             return False
-        for (data,) in self._connection.execute(_SELECT_TRACE_CONTENT, {"id": trace_id}):
-            if not terms:
-                break
-            terms = _find_missing(terms, self._query.lowercase_text(data))
-        return not terms
+        return self._query.is_in_trace(self._connection, trace_id, terms)

@@ -97,8 +97,11 @@ def page_routes(
     def search(request: WebRequest) -> Response:
         text = request.query.get("text", "")[:_MAX_QUERY_LENGTH].strip()
         cursor = request.query.get("rest", "")
+        whole_words = request.query.get("whole") == "true"
         result = (
-            history.search(text, begin=cursor, only=_parse_filters(request))
+            history.search(
+                text, begin=cursor, whole_words=whole_words, only=_parse_filters(request)
+            )
             if text
             else _EMPTY_SEARCH_RESULT
         )

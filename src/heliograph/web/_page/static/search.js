@@ -34,20 +34,28 @@ export function searchPanel(ask, onChange) {
     const traces = new Map();
     const logs = new Map();
     let cursor = "";
+    // Once the list is full, the search only continues for a whole-word match, which ranks above all others.
+    let isFull = false;
+    let isDone = false;
     say(at("search-status"), "searching");
     try {
       do {
-        const page = await ask(`search?text=${encodeURIComponent(query)}&rest=${cursor}`, controller.signal);
+        const path = `search?text=${encodeURIComponent(query)}&rest=${cursor}&whole=${isFull}`;
+        const page = await ask(path, controller.signal);
         if (activeSearch !== controller) return;
         const hadTraces = traces.size > 0;
         for (const trace of page.traces) traces.set(trace.id, trace);
         for (const [key, log] of page.logs) logs.set(key, log);
         cursor = page.rest;
-        const more = cursor === null ? "found" : traces.size + logs.size < MAX_RESULTS ? "so far" : "and more; refine the search";
-        const status = `${plural(traces.size, "trace")}, ${plural(logs.size, "log event")} ${more}`;
         const bestFirst = [...traces.values()].sort((a, b) => b.exact - a.exact || b.at - a.at);
+        const isComplete = cursor === null && !isFull;
+        const hasWholeWords = bestFirst[0]?.exact || (isFull && page.logs.length > 0);
+        isFull = traces.size + logs.size >= MAX_RESULTS;
+        isDone = cursor === null || (isFull && hasWholeWords);
+        const more = isComplete ? "found" : isDone ? "and more; refine the search" : "so far";
+        const status = `${plural(traces.size, "trace")}, ${plural(logs.size, "log event")} ${more}`;
         show({ traces: bestFirst, logs: [...logs].reverse() }, status, hadTraces);
-      } while (cursor !== null && traces.size + logs.size < MAX_RESULTS);
+      } while (!isDone);
     } catch (error) {
       if (activeSearch === controller) show(null, `The search failed: ${error.message}`);
     }
