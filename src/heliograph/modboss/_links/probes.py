@@ -244,6 +244,6 @@ class ProbePlan:
             self._history.record_blocked_write()
         fault.doubt = ""  # an unsent request can't have been executed
         request = f"function {self._function} at address {self._address}"
-        fault.text += f"; a probe failed, so {request} was not sent"
+        fault.text += f"; that was a probe, so the request itself ({request}) was not sent"
         fault.args = (fault.text,)
         raise fault

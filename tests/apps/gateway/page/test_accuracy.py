@@ -66,6 +66,17 @@ def test_samples_are_not_presented_as_the_range_of_a_value(chromium: Browser) ->
         assert "sampled about every 5 min" in page.text("#axis")
 
 
+def test_group_with_equal_values_shows_no_range(chromium: Browser) -> None:
+    state = sample_plant(70)
+    for device in state["devices"]:
+        device["values"][0]["value"] = 60
+    with serve_plant(state) as url, chromium.page(url) as page:
+        page.wait("document.querySelector('.live summary')")
+        summaries = " ".join(texts(page, "summary"))
+    assert " 60 " in summaries
+    assert "60 to 60" not in summaries
+
+
 def test_sample_is_not_presented_as_the_last_reading(chromium: Browser) -> None:
     state = sample_plant(3)
     state["devices"][0]["values"][0] |= {"value": None, "missing": "ignored", "since": state["now"]}
@@ -91,7 +102,7 @@ async def test_alarm_within_its_hysteresis_says_when_it_clears(
         device["temp"] = 77
         await run.wait_for_page(lambda state: state["alarms"][0]["now"] == 77)
         text = await read_page(chromium, run)
-    assert "temp is 77 °C\nhas been above its limit of 78 °C; clears at 76 °C" in text
+    assert "temp is 77 °C\nwent above its limit of 78 °C; clears at 76 °C" in text
 
 
 @real_time
@@ -187,6 +198,8 @@ def test_dead_gateway_is_evident_on_a_scrolled_page(chromium: Browser, width: in
         assert page.count(".now:not(.old)") == 0
         assert page.text("#verdict") == "No current data for 30 devices"
         assert "flow_temp was 82.4 °C" in page.text("#needs")
+        assert page.text("#needs h2").lower().startswith("needed attention as of")
+        assert not re.search("(?<!was )delivering", page.text("main"))
 
 
 def test_hung_gateways_values_are_old_within_three_seconds(chromium: Browser) -> None:

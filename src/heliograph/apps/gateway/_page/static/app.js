@@ -210,7 +210,11 @@ function outdatedSummary() {
 function overview() {
     return [
         plant.isOutdated ? outdatedSummary() : statusSummary(),
-        attentionPanel(attentionEntries(plant), plant.now, { expanded: view.attentionExpanded, expandButton }),
+        attentionPanel(attentionEntries(plant), plant.now, {
+            expanded: view.attentionExpanded,
+            expandButton,
+            asOf: plant.isOutdated && plant.now,
+        }),
         devicesPanel(plant, view, searchInput("text", "Filter devices", "name, group, address, no response")),
         h(
             "div",

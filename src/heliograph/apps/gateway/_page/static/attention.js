@@ -25,7 +25,7 @@ function alarmEntry(plant, alarm) {
     // Enums, flags and booleans arrive as labels, which only their gateway can compare with a limit.
     const isLabel = value?.alarm && isDiscrete(value);
     const isCurrent = (holdsAlarm || isLabel) && plant.isCurrent(device, value);
-    let hint = `${isBeyond(reading, limit) ? "" : "has been "}${side} its limit of ${withUnit(limit)}`;
+    let hint = `${isBeyond(reading, limit) ? "" : "went "}${side} its limit of ${withUnit(limit)}`;
     if (hysteresis) hint += `; clears at ${withUnit(clearsAt)}`;
     if (isLabel && (value.coded || typeof value.value === "boolean")) hint = "configured as an alarm state";
     return {
@@ -294,8 +294,8 @@ function entryRow(entry, now) {
     );
 }
 
-/** Renders the list. `expandButton` creates the button that expands it. */
-export function attentionPanel(entries, now, { expanded, expandButton }) {
+/** Renders the list. `expandButton` creates the button that expands it, and `asOf` dates outdated entries. */
+export function attentionPanel(entries, now, { expanded, expandButton, asOf }) {
     if (!entries.length) return null;
     const showsAll = expanded || entries.length <= COLLAPSED_ENTRIES + 1;
     const rows = h(
@@ -310,7 +310,7 @@ export function attentionPanel(entries, now, { expanded, expandButton }) {
         h(
             "div",
             { class: "title" },
-            h("h2", {}, "Needs attention"),
+            h("h2", {}, asOf ? `Needed attention as of ${formatTime(asOf, now)}` : "Needs attention"),
             !showsAll && h("p", {}, expandButton(`Show all ${entries.length}`)),
         ),
         rows,

@@ -189,7 +189,7 @@ function groupSummary(plant, devices) {
         return h("b", { class: "warn" }, `${devices.filter(isImplausible).length} of ${devices.length} implausible`);
     if (asleep) return h("span", { class: "quiet" }, `${asleep} of ${devices.length} asleep`);
     const share = responding < devices.length ? `${responding} of ${devices.length}` : devices.length;
-    return h("span", { class: "quiet" }, `${share} responding`);
+    return h("span", { class: "quiet" }, `${share} ${plant.isOutdated ? "responded" : "responding"}`);
 }
 
 function deviceRow(plant, device) {
@@ -220,8 +220,9 @@ function collapsibleGroup(plant, name, devices, { opened, redraw }) {
     const mainValues = peers.filter((device) => device.state === "ok").map((device) => device.values[0]);
     const readings = mainValues.map((value) => value.value);
     const scope = readings.length < devices.length ? ` on ${plural(readings.length, "device")}` : "";
+    const bounds = new Set([Math.min(...readings), Math.max(...readings)].map((bound) => formatNumber(bound)));
     const range = mainValues.length
-        ? `${label(mainValues[0])} ${formatNumber(Math.min(...readings))} to ${formatNumber(Math.max(...readings))} ${unit(mainValues[0].unit)}${scope}`
+        ? `${label(mainValues[0])} ${[...bounds].join(" to ")} ${unit(mainValues[0].unit)}${scope}`
         : "";
     const open = opened.has(name);
     // The `toggle` event fires too late: a render in between would close the group again.

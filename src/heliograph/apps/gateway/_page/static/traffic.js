@@ -277,7 +277,7 @@ export function sendingPanel(plant) {
                 : h(
                       "span",
                       { class: destination.sent ? "good" : "quiet" },
-                      destination.sent ? "delivering" : "nothing sent yet",
+                      destination.sent ? `${plant.isOutdated ? "was " : ""}delivering` : "nothing sent yet",
                   ),
             h("span", { class: "under" }, prose(describeDelivery(plant, destination))),
         ),
