@@ -16,7 +16,8 @@ from typing import get_origin, get_type_hints
 import pytest
 
 import heliograph
-from heliograph import erlang, modboss, partisan
+from heliograph import erlang, modboss, otel, partisan
+from heliograph.partisan.simulator.scenario import ScenarioError
 from tests.docs.api_entries import list_public_modules
 from tests.support.processes import REPOSITORY, run_python
 
@@ -62,6 +63,27 @@ def test_class_has_its_public_path_before_its_package_has_exported_it():
     program = "from heliograph.modboss.sample import Boiler; print(Boiler.__base__)"
 
     assert run_python("-c", program).strip() == "<class 'heliograph.modboss.Schema'>"
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        otel.ConfigurationError([otel.Fault("endpoint", "is invalid", "use http://")]),
+        ScenarioError("overlay.active", "must be positive"),
+    ],
+    ids=lambda error: type(error).__name__,
+)
+def test_exception_with_custom_arguments_survives_pickling(error):
+    restored = pickle.loads(pickle.dumps(error))
+
+    assert vars(restored) == vars(error)
+    assert str(restored) == str(error)
+
+
+@pytest.mark.parametrize("cls", [modboss.Schema, modboss.Client, partisan.FullMesh])
+def test_source_of_a_class_is_not_taken_from_its_public_module(cls):
+    with pytest.raises(OSError, match="source"):
+        inspect.getsource(cls)
 
 
 def test_annotations_resolve_in_the_defining_module():

@@ -21,6 +21,10 @@ def set_module(public_module: str) -> Callable[[_Class], _Class]:
     def decorate(cls: _Class) -> _Class:
         _anchor_annotations(cls, cls.__module__)
         cls.__module__ = public_module
+        # Python drops the line number itself, unless the class has a metaclass. `inspect.getsource`
+        # would then return unrelated text from the public module.
+        if "__firstlineno__" in vars(cls):
+            delattr(cls, "__firstlineno__")
         return cls
 
     return decorate

@@ -44,3 +44,6 @@ class ConfigurationError(ValueError):
         listed = [str(fault) for fault in self.faults]
         noun = "error" if len(listed) == 1 else "errors"
         super().__init__("\n".join([f"{len(listed)} {noun} in the configuration", *listed]))
+
+    def __reduce__(self) -> tuple[object, ...]:
+        return type(self), (self.faults,), vars(self)

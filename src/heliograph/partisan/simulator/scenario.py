@@ -47,8 +47,12 @@ class ScenarioError(ValueError):
     """
 
     def __init__(self, key: str, message: str) -> None:
-        super().__init__(f"{key}: {message}" if key else message)
+        super().__init__(key, message)
         self.key = key
+
+    def __str__(self) -> str:
+        key, message = self.args
+        return f"{key}: {message}" if key else str(message)
 
 
 @dataclass(frozen=True, slots=True)
