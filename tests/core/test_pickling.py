@@ -189,7 +189,7 @@ def test_pickle_only_refers_to_names_that_0_5_0_has(is_embedded, protocol):
 
     assert names == {
         "heliograph.declare" if is_embedded else "heliograph.declare_policy",
-        "heliograph._core.dispatcher.default",
+        "heliograph.default",
         "builtins.getattr",
         "_operator.getitem",
     }

@@ -68,7 +68,7 @@ def test_reference_lists_all_validation_errors() -> None:
 @pytest.mark.medium
 def test_reference_lists_all_codec_errors() -> None:
     given = {"bad_codec_return", "not_a_date", "not_a_datetime"}  # not literals in the source
-    for call in ast.walk(ast.parse(sources("codecs/*.py", "schemas/mapping.py"))):
+    for call in ast.walk(ast.parse(sources("codecs/*.py", "_schemas/mapping.py"))):
         if isinstance(call, ast.Call) and ast.unparse(call.func) in RAISING:
             codes = [str(arg.value) for arg in call.args if isinstance(arg, ast.Constant)]
             given |= {code for code in codes if re.fullmatch("[a-z]+(_[a-z0-9]+)+", code)}

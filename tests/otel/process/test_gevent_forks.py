@@ -103,7 +103,7 @@ def test_child_runs_each_background_loop_once(receiver: ScriptedCollector, tmp_p
     completed = run_script(LOOPS, export_to=receiver, cwd=tmp_path, HOME=str(tmp_path))
 
     parent, child = (line.split() for line in completed.stdout.splitlines())
-    assert set(parent) >= {"export_thread.py", "recorder.py", "store.py", "ticker.py"}
+    assert set(parent) >= {"export_thread.py", "recorder.py", "_store.py", "ticker.py"}
     assert child == parent
 
 

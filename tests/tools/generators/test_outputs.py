@@ -123,12 +123,12 @@ def test_outputs_are_deterministic(any_catalog: Document) -> None:
 def test_committed_outputs_are_up_to_date(bundled_catalog: Document) -> None:
     name = bundled_catalog.name
     package = REPOSITORY / "src" / "heliograph"
-    places = {"heliograph": package, "gateway": package / "apps" / "gateway"}
-    package = places.get(name, package / name)
+    modules = {"heliograph": "events.py", "gateway": "apps/gateway/_events.py"}
+    module = package / modules.get(name, f"{name}/events.py")
     shown = REPOSITORY / "examples" / "observability"
 
     files = {
-        package / "events.py": python.render(bundled_catalog, licence="Apache-2.0"),
+        module: python.render(bundled_catalog, licence="Apache-2.0"),
         REPOSITORY / "docs" / "reference" / "events" / f"{name}.md": markdown.render(
             bundled_catalog
         ),

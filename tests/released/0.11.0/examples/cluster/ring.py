@@ -16,7 +16,7 @@ from collections import deque
 from hashlib import sha256
 from typing import TYPE_CHECKING
 
-from heliograph.partisan.protocol.overlay.interface import (
+from heliograph.partisan.overlay import (
     Custom,
     Fired,
     Join,
@@ -32,7 +32,7 @@ from heliograph.partisan.protocol.overlay.interface import (
 from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec
 
 if TYPE_CHECKING:
-    from heliograph.partisan.protocol.overlay.interface import Effect, Input
+    from heliograph.partisan.overlay import Effect, Input
     from heliograph.partisan.wire import Term
 
 GOSSIP_INTERVAL_NS = 10_000_000_000
