@@ -57,7 +57,7 @@ nitpick_ignore_regex = [
     ("py:class", r"heliograph\..*\.(Process\w+Measurements|DeviceWriteOptions|ReadOptions)"),
     (
         "py:class",
-        r"heliograph\..*\.(Nanoseconds|Seconds|PymodbusClientLike|injected_faults\.InjectedFault)",
+        r"heliograph\..*\.(Nanoseconds|Seconds|PymodbusClientLike|InjectedFault)",
     ),
     ("py:class", r"heliograph\..*\.(AttachedEvents|AttachedHandler|Footing|Settings)"),
 ]

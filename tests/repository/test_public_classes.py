@@ -17,6 +17,7 @@ import pytest
 
 import heliograph
 from heliograph import erlang, modboss, otel, partisan
+from heliograph.modboss.fields import FieldOptions
 from heliograph.partisan.simulator.scenario import ScenarioError
 from tests.docs.api_entries import list_public_modules
 from tests.support.processes import REPOSITORY, run_python
@@ -90,6 +91,7 @@ def test_annotations_resolve_in_the_defining_module():
     """`heliograph.modboss` has a different `Mapping`."""
     assert get_origin(get_type_hints(modboss.Update)["values"]) is abc.Mapping
     assert get_annotations(modboss.Tcp, format=Format.STRING)["host"] == "str"
+    assert get_annotations(FieldOptions, format=Format.STRING)["name"] == "str"
 
 
 def test_subclass_inherits_resolvable_annotations():

@@ -32,7 +32,12 @@ def set_module(public_module: str) -> Callable[[_Class], _Class]:
 
 def annotation_of(field: Field[Any]) -> str:
     """Return the source text of a dataclass field's annotation, even after `set_module`."""
-    return str(getattr(field.type, "__forward_arg__", field.type))
+    return _source_text(field.type)
+
+
+def _source_text(annotation: object) -> str:
+    """Return the text of an annotation that is a string or a `ForwardRef`."""
+    return str(getattr(annotation, "__forward_arg__", annotation))
 
 
 def _anchor_annotations(cls: type, module: str) -> None:
@@ -46,7 +51,7 @@ def _anchor_annotations(cls: type, module: str) -> None:
 
     def annotate(requested: int) -> dict[str, Any]:
         if requested == annotationlib.Format.STRING:
-            return annotationlib.annotations_to_string(annotations)
+            return {name: _source_text(value) for name, value in annotations.items()}
         original = type(cls.__name__, (), {"__module__": module, "__annotations__": annotations})
         return get_type_hints(original, include_extras=True)
 
