@@ -177,8 +177,8 @@ class Node:
         `telemetry` when the block starts, because the node aggregates those itself.
 
         Args:
-            catalogs: A catalog, or catalog names and paths, including the bundled catalogs in
-                `heliograph.beam._catalogs`. Defaults to those of the node's running applications.
+            catalogs: A catalog, or catalog names and paths, including bundled catalogs such as
+                `phoenix`. Defaults to those of the node's running applications.
             patterns: Event name patterns or handles. By default, all events are observed.
             names: Maps an event's name on the node to its name in the catalog, where they differ.
                 An event that maps to a span's name is a completed span, with its duration in the
@@ -196,7 +196,7 @@ class Node:
             unhandled: Whether to also fetch events that, when the block starts, have no handler on
                 `telemetry` or are only needed for metrics that the node aggregates.
             sampled: Whether undeclared events carry metadata samples instead of only the keys, for
-                `heliograph._tools.drafts.draft`. Samples contain types, numbers and atoms, but no
+                `heliograph beam draft`. Samples contain types, numbers and atoms, but no
                 strings.
 
         Raises:

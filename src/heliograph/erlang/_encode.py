@@ -122,7 +122,7 @@ def encode(term: Term, *, compression: int = 0, within: int = 0, for_erlang: boo
     """Encode a term in the External Term Format, starting with the version byte 131.
 
     Args:
-        term: One of the types listed in `heliograph.erlang._terms`. Subclasses are encoded like
+        term: One of the types of `heliograph.erlang.Term`. Subclasses are encoded like
             their base class, and any mapping like a `dict`.
         compression: The zlib level, from 0 to 9. As in Erlang, the term is only compressed if that
             makes it smaller.

@@ -7,7 +7,7 @@
     events.assert_event("shop.order.placed", measurements={"count": 1})
 
 With pytest, these are available as the fixtures `telemetry_events` and `telemetry_clock`, and
-`--telemetry-strict` validates every event against the catalogs. See `heliograph.testing._plugin`.
+`--telemetry-strict` validates every event against the catalogs.
 """
 
 from __future__ import annotations
