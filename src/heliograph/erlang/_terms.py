@@ -1,23 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Python representation of Erlang terms.
-
-| Erlang                              | Python                                         |
-| ----------------------------------- | ---------------------------------------------- |
-| atom                                | `Atom`, a `str`                                |
-| `true`, `false`                     | `True`, `False`                                |
-| integer, float                      | `int`, `float`                                 |
-| binary; bit string                  | `bytes`; `BitString`                           |
-| tuple                               | `tuple`                                        |
-| proper list, `"string"`             | `list`; a string is a list of code points      |
-| improper list                       | `ImproperList`                                 |
-| map                                 | `dict`, or `TermMap` if the keys require it    |
-| native record (OTP 29)              | `Record`                                       |
-| pid, reference, port                | `Pid`, `Reference`, `Port`                     |
-| `fun module:name/arity`; other funs | `Export`; `Fun`, which is opaque               |
-
-A plain `str` and None are also terms. Erlang receives them as a UTF-8 binary and as `undefined`,
-whereas another heliograph node receives the original `str` and None.
-"""
+"""The Python representation of Erlang terms, as listed in docs/reference/api/erlang.md."""
 
 from __future__ import annotations
 
@@ -45,7 +27,7 @@ __all__ = [
 ]
 
 Term: TypeAlias = object
-"""Any of the types in the table above. A peer can send any of them, so check the type first."""
+"""Any type that represents a term. A peer can send any of them, so check the type first."""
 
 
 @set_module("heliograph.erlang")
