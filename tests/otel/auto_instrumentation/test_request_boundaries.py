@@ -26,7 +26,7 @@ APPS = Path(__file__).with_name("boundary_apps")
 UVICORN = "uvicorn --port {port} --loop asyncio --http h11 --timeout-keep-alive 600 --lifespan off"
 GUNICORN = "gunicorn -b 127.0.0.1:{port} --threads 1 -k gthread --keep-alive 600"
 CONFIGURE = {"SHOP_CONFIGURES": "1"}
-COLLECT = {"PYTHONPATH": str(Path(collect.__file__).with_name("started_program"))}
+COLLECT = {"PYTHONPATH": str(Path(collect.__file__).with_name("_started_program"))}
 SETUPS = {
     "fastapi-uvicorn-collect": (f"{UVICORN} fastapi_shop:app", COLLECT),
     "fastapi-uvicorn-native": (
