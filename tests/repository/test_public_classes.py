@@ -9,7 +9,7 @@ import pickletools
 import re
 from annotationlib import Format, get_annotations
 from collections import abc
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from importlib import import_module
 from typing import get_origin, get_type_hints
 
@@ -17,6 +17,7 @@ import pytest
 
 import heliograph
 from heliograph import erlang, modboss, otel, partisan
+from heliograph._util.public_classes import set_module
 from heliograph.modboss.fields import FieldOptions
 from heliograph.partisan.simulator.scenario import ScenarioError
 from tests.docs.api_entries import list_public_modules
@@ -117,3 +118,15 @@ def test_logger_names_do_not_follow_private_modules():
     private_logger = re.compile(r'getLogger\((__name__|"[\w.]*\._)')
 
     assert [file for file, source in sources.items() if private_logger.search(source)] == []
+
+
+def test_inherited_field_stays_bound_to_the_module_of_its_base():
+    @set_module("shop")
+    @dataclass(frozen=True)
+    class NamedTcp(modboss.Tcp):
+        name: str = "boiler"
+
+    modules = {field.name: field.type.__forward_module__ for field in fields(NamedTcp)}
+
+    assert modules["name"] == __name__
+    assert modules["host"] == "heliograph.modboss._transports"

@@ -58,5 +58,7 @@ def _anchor_annotations(cls: type, module: str) -> None:
     del cls.__annotations__
     cls.__annotate__ = annotate
     for name, field in vars(cls).get("__dataclass_fields__", {}).items():
-        if name in annotations and isinstance(field.type, str):
-            field.type = annotationlib.ForwardRef(field.type, module=module, is_class=True)
+        if name in annotations:  # an inherited field belongs to its base class
+            field.type = annotationlib.ForwardRef(
+                annotation_of(field), module=module, is_class=True
+            )

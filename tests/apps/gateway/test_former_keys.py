@@ -99,3 +99,9 @@ def test_error_points_to_the_key_as_it_is_written(path: Path, text: str, key_pat
 
     (error,) = caught.value.faults
     assert (error.line, error.path) == (2, key_path)
+
+
+def test_former_and_current_key_may_both_be_set_to_the_same_value(path: Path) -> None:
+    config = load_text(path, "devices: {}\nstop_within: 6\nshutdown_timeout: 6\n")
+
+    assert config == load_text(path, "devices: {}\nshutdown_timeout: 6\n")

@@ -11,8 +11,8 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from heliograph.apps.collect import Batch
-from heliograph.apps.collect._page import ReceivedPage
+from heliograph.apps.collect import Batch, SummaryPoint
+from heliograph.apps.collect._page import ReceivedPage, panel_data
 from heliograph.apps.collect._receiver import Address
 from tests.support.http_client import http_get, http_request
 from tests.support.otlp_samples import (
@@ -58,6 +58,14 @@ def test_received_telemetry_is_shown() -> None:
 
 
 @pytest.mark.medium
+def test_summary_shows_the_quantiles_of_its_sender() -> None:
+    point = SummaryPoint({}, start=1, time=2, count=4, sum=1.0, quantiles=((0.5, 0.2), (0.99, 0.4)))
+
+    shown = panel_data.metric(build_metric(point, kind="summary"), point)
+
+    assert (shown["count"], shown["p50"], shown["p99"]) == (4, 0.2, 0.4)
+
+
 def test_processes_are_identified_by_instance_id_or_pid() -> None:
     """A collector may forward the data of several processes in one batch."""
     resources: list[dict[str, Any]] = [

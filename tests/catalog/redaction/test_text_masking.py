@@ -1,0 +1,34 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Sensitive values are masked in the texts that quote them."""
+
+import logging
+
+import pytest
+
+from heliograph._redaction.text_patterns import mask_printed_keys
+from heliograph.catalog._redaction import sensitive_values
+from heliograph.catalog._redaction.text_masking import mask_truncated
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("card DE8937… (40 characters)", "card ***… (40 characters)"),
+        ("card FR1420… (40 characters)", "card FR1420… (40 characters)"),
+    ],
+)
+def test_start_of_a_sensitive_value_is_masked_where_a_string_was_cut(text, expected):
+    assert mask_truncated(text, ["DE89370400440532013000"]) == expected
+
+
+def test_value_that_is_already_masked_keeps_its_quotes():
+    text = "{'iban': '***'}"
+
+    assert mask_printed_keys(text, frozenset({"iban"}), "text") == text
+
+
+def test_record_has_nothing_to_mask_without_sensitive_values(monkeypatch):
+    monkeypatch.setattr(sensitive_values, "_remembered", {})
+    record = logging.makeLogRecord({"msg": "failed: %s", "args": (ValueError("DE8937"),)})
+
+    assert sensitive_values.sensitive_texts_in(record) == ()
