@@ -189,7 +189,7 @@ function groupSummary(plant, devices) {
         return h("b", { class: "warn" }, `${devices.filter(isImplausible).length} of ${devices.length} implausible`);
     if (asleep) return h("span", { class: "quiet" }, `${asleep} of ${devices.length} asleep`);
     const share = responding < devices.length ? `${responding} of ${devices.length}` : devices.length;
-    return h("span", { class: "quiet" }, `${share} ${plant.isOutdated ? "responded" : "responding"}`);
+    return h("span", { class: "quiet" }, `${share} responding`);
 }
 
 function deviceRow(plant, device) {
