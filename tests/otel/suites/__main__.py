@@ -79,6 +79,8 @@ def run_pytest(directory: Path, *arguments: str) -> str:
     # The gRPC tests' generated code is too old for the native protobuf implementation.
     is_grpc = "_grpc-" in directory.name
     variables = {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"} if is_grpc else {}
+    # The plugin compares the encoders. Only heliograph's masks the suites' `my-secret-header`.
+    variables["HELIOGRAPH_REDACT_SECRETS"] = "false"
     empty_config = BUILD_DIRECTORY / "pytest.ini"
     empty_config.write_text("[pytest]\n", "utf-8")
     plugins = ("provider_plugin", "no:cacheprovider", "no:randomly", "no:heliograph")
