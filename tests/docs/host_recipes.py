@@ -25,7 +25,7 @@ from tests.support.processes import BIN, run_process
 
 pytestmark = pytest.mark.slow
 
-DEPLOYING = "start/deploying.md"
+DEPLOYING = "production/deploying.md"
 FRAMEWORKS = "opentelemetry/frameworks.md"
 MODBUS = "modbus/quickstart.md"
 NOTEBOOKS = "opentelemetry/notebooks.md"

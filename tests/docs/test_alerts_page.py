@@ -21,7 +21,7 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(scope="module")
 def runner(tmp_path_factory):
     runner = PageRunner(tmp_path_factory.mktemp("alerts"))
-    page = (REPOSITORY / "docs/start/alerts.md").read_text("utf-8")
+    page = (REPOSITORY / "docs/production/alerts.md").read_text("utf-8")
     for language, block in CODE_BLOCK.findall(page):
         if language == "console":
             runner.run_console_block(block)
@@ -29,7 +29,7 @@ def runner(tmp_path_factory):
             runner.edit(block)
         elif name := FILE_NAME_COMMENT.match(block):
             runner.write(name[1], block)
-    backends = (REPOSITORY / "docs/opentelemetry/backends.md").read_text("utf-8")
+    backends = (REPOSITORY / "docs/production/backends.md").read_text("utf-8")
     runner.write("prometheus.yaml", backends.split("# prometheus.yaml\n")[1].partition("```")[0])
     return runner
 
@@ -42,7 +42,7 @@ def test_prometheus_loads_all_rule_files(runner, foreign_tool):
 
 def test_prometheus_accepts_the_scrape_configuration(runner, foreign_tool):
     promtool = foreign_tool("promtool", "prometheus")
-    page = (REPOSITORY / "docs/start/alerts.md").read_text("utf-8")
+    page = (REPOSITORY / "docs/production/alerts.md").read_text("utf-8")
     [scrape_configs] = re.findall(r"`(scrape_configs: .+?)`", page)
     config = (runner.directory / "prometheus.yaml").read_text("utf-8")
     runner.write("scraping.yaml", config + scrape_configs)
@@ -76,7 +76,7 @@ def test_lambda_route_only_discards_the_down_alert_of_that_function(
     firing = firing_alerts(foreign_tool("promtool", "prometheus"), rules, uptime, [110], 60)
     alerts = [alert.labels for alert in firing]
     alerts.append({"alertname": "ShopCheckoutFailing", service_label: "shop"})
-    (route,) = read_blocks("start/deploying.md", "yaml")
+    (route,) = read_blocks("production/deploying.md", "yaml")
     config = yaml.safe_load((runner.directory / "notifications/alertmanager.yaml").read_text())
     config["route"]["routes"][:0] = yaml.safe_load(route.replace("job=", f"{service_label}="))
 

@@ -13,7 +13,7 @@ from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT
 from tests.support.exporting import run_script
 from tests.support.processes import EXAMPLES, REPOSITORY
 
-PAGE = (REPOSITORY / "docs/opentelemetry/engines.md").read_text("utf-8")
+PAGE = (REPOSITORY / "examples/engines/README.md").read_text("utf-8")
 
 
 @pytest.fixture(scope="module")

@@ -15,7 +15,7 @@ from tests.support.processes import REPOSITORY, run_python
 
 pytestmark = pytest.mark.slow
 
-GUIDE = (REPOSITORY / "docs/start/deploying.md").read_text("utf-8")
+GUIDE = (REPOSITORY / "docs/production/deploying.md").read_text("utf-8")
 (PACKAGING,) = [block for language, block in CODE_BLOCK.findall(GUIDE) if language == "toml"]
 
 
