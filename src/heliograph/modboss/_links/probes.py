@@ -2,8 +2,8 @@
 """Decides whether a request needs probes, and what happens to the request if one fails.
 
 A probe is a read that precedes a request, and whose values are discarded. `probe_choice` selects
-the read, and `probe_history` holds the state that outlives the request. The rules have the same
-names as in `docs/reference/modbus-links.md`:
+the read, and `probe_history` holds the state that outlives the request. A missing response is
+*outstanding* until it arrives, is ruled out by a probe, or is considered lost. The rules are:
 
     Late response    Probe while a late response could be mistaken for the request's own.
     Echo             Probe if the request's echo could be mistaken for its response.
@@ -16,8 +16,16 @@ names as in `docs/reference/modbus-links.md`:
     Silent guesses   After several ignored guesses in one `Streak`, so are all earlier responses.
 
 Probes must not block writes for long, because a write may feed a watchdog. `WriteState` lists the
-resulting exceptions to "late response" and "failed probe", which are the manual's rules "overdue
-write", "unit that ignores reads" and "unconfirmed writes".
+resulting exceptions to "late response" and "failed probe":
+
+    Overdue write            After two consecutive attempts to write have failed on their probes,
+                             the next one within a minute is sent without resynchronizing. Its
+                             outcome is unknown if the response could belong to an earlier write.
+    Unit that ignores reads  If the unit responds to such writes but still ignores probes, every
+                             further write is sent, and the unit is only probed once a minute.
+    Unconfirmed writes       Once it has responded to every write for a minute, and then ignores
+                             another probe, the earlier response is considered lost, so that
+                             writes are confirmed again.
 """
 
 from __future__ import annotations
