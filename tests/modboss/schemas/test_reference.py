@@ -31,6 +31,12 @@ def named(title: str) -> set[str]:
     return {name for row in rows for name in re.findall(r"`(\w+)`", row)}
 
 
+def listed(title: str) -> set[str]:
+    """Return the code spans in a section's bulleted list."""
+    items = re.findall(r"(?m)^- .*", section(title))
+    return {name for item in items for name in re.findall(r"`(\w+)`", item)}
+
+
 def sources(*names: str) -> str:
     return "\n".join(
         [path.read_text(encoding="utf-8") for name in names for path in SOURCE.glob(name)]
@@ -62,7 +68,7 @@ def test_reference_lists_all_validation_errors() -> None:
     text = sources("_schemas/*.py")
     given = set(re.findall(r"""(?:\bfault|_record_error|Fault)\(\s*(?:check, )?"(\w+)",""", text))
 
-    assert named("Validation errors") == {*given, AMBIGUOUS}
+    assert listed("Validation errors") == {*given, AMBIGUOUS}
 
 
 @pytest.mark.medium
@@ -73,7 +79,7 @@ def test_reference_lists_all_codec_errors() -> None:
             codes = [str(arg.value) for arg in call.args if isinstance(arg, ast.Constant)]
             given |= {code for code in codes if re.fullmatch("[a-z]+(_[a-z0-9]+)+", code)}
 
-    assert named("Codec errors") == given
+    assert listed("Codec errors") == given
 
 
 RAISING: Final = ("CodecError", "EncodeError", "DecodeError", "self._codec_error")
