@@ -17,6 +17,7 @@ from heliograph.apps import gateway
 from heliograph.catalog import load_document
 from heliograph.catalog._document_cache import write_cache
 from heliograph.modboss import profiles
+from scripts.reference_pages import RENDERERS
 
 
 def render_erlang_partisan_page() -> str:
@@ -42,6 +43,7 @@ def write_files() -> None:
         "docs/reference/gateway-file.md": gateway.format_reference(),
         "docs/reference/profiles.md": profiles.format_reference(),
     }
+    contents |= {path: render() for path, render in RENDERERS.items()}
     for path, content in contents.items():
         Path(path).write_text(content, encoding="utf-8")
 

@@ -96,10 +96,8 @@ def instrument(
         attribute_limits: Length limits for attribute values.
         open_span_limits: Limits on the number and age of unfinished spans.
         record_exceptions: Whether to also record exceptions on their spans.
-        propagate: Whether components propagate trace context over their own protocols, using
-            OpenTelemetry's propagators. A propagator that the application has set is left in place.
-        baggage: Names of incoming baggage entries to bind as fields, as with `heliograph.bind`, in
-            addition to those that a catalog declares. Any client can set these values.
+        propagate: See `configure`.
+        baggage: See `configure`.
         telemetry: The dispatcher whose events are exported. Defaults to the global one.
         undeclared: See `configure`.
         disabled_hooks: See `configure`.
@@ -188,13 +186,19 @@ def configure(
 
     Args:
         endpoint: Base URL of the collector, without a signal path such as `/v1/traces`. Defaults to
-            `http://localhost:4318`, or port 4317 for gRPC. Pass `"none"` to export nothing, for
-            example if you only need the live page (`heliograph.web`), or `"console"` to print spans
-            and log records to stderr instead of sending them.
-        service_name: Value of the `service.name` resource attribute.
-        resource_attributes: Additional resource attributes.
-        protocol: `"http/protobuf"` (the default) or `"grpc"`.
-        headers: Headers to send with each request, merged with those from the environment.
+            `OTEL_EXPORTER_OTLP_ENDPOINT` or a variable for one signal, such as
+            `OTEL_EXPORTER_OTLP_TRACES_ENDPOINT`, or else `http://localhost:4318` (port 4317 for
+            gRPC). Pass `"none"` to export nothing, for example if you only need `/metrics` or the
+            live page, or `"console"` to print spans and log records to stderr instead of sending
+            them.
+        service_name: Value of the `service.name` resource attribute. Defaults to
+            `OTEL_SERVICE_NAME`, or else `unknown_service:python`.
+        resource_attributes: Resource attributes, in addition to those in
+            `OTEL_RESOURCE_ATTRIBUTES`.
+        protocol: `"http/protobuf"` or `"grpc"`. Defaults to `OTEL_EXPORTER_OTLP_PROTOCOL`, or else
+            the former.
+        headers: Headers to send with each request, such as an API key. They are merged with those
+            in `OTEL_EXPORTER_OTLP_HEADERS`.
         catalogs: A catalog, or names and paths as accepted by `heliograph.catalog.load`. Defaults
             to all installed catalogs, those of generated modules, and the application's own, which
             are listed in the `HELIOGRAPH_CATALOGS` environment variable or else under
@@ -212,8 +216,9 @@ def configure(
             skipped if its environment variable, such as `OTEL_LOGS_EXPORTER`, is set to `none`.
             With the endpoint `"none"`, spans and log records are only built while a live page or a
             processor receives them, unless this lists `traces`.
-        sampler: Head sampler that decides which spans are recorded. Pass an SDK `Sampler`, or a
-            name as in `OTEL_TRACES_SAMPLER`.
+        sampler: Head sampler that decides which spans are recorded: an SDK `Sampler`, or its name.
+            Defaults to `OTEL_TRACES_SAMPLER` with `OTEL_TRACES_SAMPLER_ARG`, or else
+            `parentbased_always_on`.
         disk_buffer: Directory for the disk buffer, which holds spans, log records and metrics until
             they are delivered, so that they survive outages, crashes and restarts. Pass a
             `DiskBuffer` to set limits as well. Defaults to the `HELIOGRAPH_DISK_BUFFER` environment
@@ -223,11 +228,16 @@ def configure(
     **Connection**
 
     Args:
-        compression: `"none"`, `"gzip"` or `"deflate"` (HTTP only).
-        timeout: Timeout for each export attempt, in seconds.
-        certificate_file: Path to a PEM file of trusted CA certificates.
-        client_key_file: Path to the client's private key for mTLS, in PEM format.
-        client_certificate_file: Path to the client's certificate for mTLS, in PEM format.
+        compression: `"none"`, `"gzip"` or `"deflate"` (HTTP only). Defaults to
+            `OTEL_EXPORTER_OTLP_COMPRESSION`, or else gzip with the disk buffer and none without it.
+        timeout: Timeout for each export attempt, in seconds. Defaults to
+            `OTEL_EXPORTER_OTLP_TIMEOUT`, or else 10 seconds.
+        certificate_file: Path to a PEM file of trusted CA certificates. Over HTTP, it may be a
+            directory prepared with `openssl rehash`. Defaults to `OTEL_EXPORTER_OTLP_CERTIFICATE`.
+        client_key_file: Path to the client's private key for mTLS, in PEM format. Defaults to
+            `OTEL_EXPORTER_OTLP_CLIENT_KEY`.
+        client_certificate_file: Path to the client's certificate for mTLS, in PEM format. Defaults
+            to `OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE`.
         exporters: SDK exporters by signal, such as `{"traces": ZipkinExporter}`. Each replaces the
             built-in OTLP client for its signal, and has its own connection settings. A class or
             another factory is called once in each process, and its exporter is shut down with the
@@ -242,8 +252,8 @@ def configure(
             `heliograph catalog draft`, and `"drop"` discards them. Defaults to the
             `HELIOGRAPH_UNDECLARED` environment variable. If that is unset, the default is `"drop"`
             when `catalogs` is passed, and otherwise `"export"` with a warning.
-        attribute_limits: Length limits for attribute values. Defaults to the limits set by
-            environment variables.
+        attribute_limits: Length limits for attribute values. Defaults to the limits in
+            `OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT` and its counterparts for spans and log records.
         telemetry: The dispatcher whose events are exported. Defaults to the global one.
 
     **Traces**
@@ -262,8 +272,10 @@ def configure(
         record_exceptions: Whether to also record exceptions on their spans.
         open_span_limits: Limits on the number and age of unfinished spans.
         id_generator: Generator for trace IDs and span IDs.
-        propagate: See `instrument`.
-        baggage: See `instrument`.
+        propagate: Whether components propagate trace context over their own protocols, using
+            OpenTelemetry's propagators. A propagator that the application has set is left in place.
+        baggage: Names of incoming baggage entries to bind as fields, as with `heliograph.bind`, in
+            addition to those that a catalog declares. Any client can set these values.
 
     **Metrics**
 
@@ -272,10 +284,14 @@ def configure(
             catalog. An undeclared plain event that one of them records is not logged, and one that
             has the name of an undeclared span's histogram replaces it. They are served at
             `/metrics` even if `signals` omits metrics.
-        metric_interval: Interval between metric collections, in seconds.
-        temporality: Aggregation temporality of metrics: `"cumulative"` or `"delta"`.
+        metric_interval: Interval between metric collections, in seconds. Defaults to
+            `OTEL_METRIC_EXPORT_INTERVAL`, or else 60 seconds.
+        temporality: Aggregation temporality of metrics: `"cumulative"` or `"delta"`. Defaults to
+            `OTEL_EXPORTER_OTLP_METRICS_TEMPORALITY_PREFERENCE`, or else cumulative.
         exponential_histograms: Whether histograms use base-2 exponential buckets. Those with a
-            negative bound keep their bounds.
+            negative bound keep their bounds. Defaults to
+            `OTEL_EXPORTER_OTLP_METRICS_DEFAULT_HISTOGRAM_AGGREGATION`, or else to what each metric
+            specifies.
         staleness_markers: Whether to send a point with the `NO_RECORDED_VALUE` flag when a gauge's
             series ends, so that Prometheus and VictoriaMetrics stop showing its last value. A
             backend that ignores the flag may store a zero. Defaults to the
@@ -290,16 +306,22 @@ def configure(
     **Queues and retries**
 
     Args:
-        queue_size: Maximum number of queued spans. The same limit applies to log records.
-        batch_size: Maximum number of spans or log records per export request.
-        delay: Interval between scheduled exports of spans or log records, in seconds.
+        queue_size: Maximum number of queued spans. The same limit applies to log records. Defaults
+            to `OTEL_BSP_MAX_QUEUE_SIZE` and `OTEL_BLRP_MAX_QUEUE_SIZE`, or else 20,000, with a
+            memory budget beyond that during an outage.
+        batch_size: Maximum number of spans or log records per export request. Defaults to
+            `OTEL_BSP_MAX_EXPORT_BATCH_SIZE` and `OTEL_BLRP_MAX_EXPORT_BATCH_SIZE`, or else 512.
+        delay: Interval between scheduled exports of spans or log records, in seconds. Defaults to
+            `OTEL_BSP_SCHEDULE_DELAY` and `OTEL_BLRP_SCHEDULE_DELAY`, or else 5 seconds for spans
+            and 1 second for log records.
         backoff: Backoff between retries while the collector is unavailable.
 
     **Process**
 
     Args:
-        exit_timeout: How long the final flush may delay process exit, in seconds. The deadline is
-            extended to up to four times this value while the collector keeps accepting data.
+        exit_timeout: How long the final flush may delay process exit, in seconds. Defaults to 2.
+            The deadline is extended to up to four times this value while the collector keeps
+            accepting data.
         disabled_hooks: Names of the hooks (changes to the process) not to install, such as
             `["signals", "spawn"]`, or `"all"`. They add to the comma-separated
             `HELIOGRAPH_DISABLED_HOOKS` environment variable. This applies to the whole process

@@ -702,7 +702,7 @@ def test_alert_may_compare_a_sum_of_floats_with_a_fraction() -> None:
 
 
 def test_manual_lists_every_rule(request: pytest.FixtureRequest) -> None:
-    manual = (request.config.rootpath / "docs/reference/cli.md").read_text(encoding="utf-8")
+    manual = (request.config.rootpath / "docs/reference/rules.md").read_text(encoding="utf-8")
 
     for rule in RULES.values():
         assert f"| `{rule.name}` | {rule.level} |" in manual

@@ -115,7 +115,7 @@ class _NodeOptions:
     metavar="KIND",
     type=click.Choice(["mesh", "hyparview", "scamp-v1", "scamp-v2", "server", "client", "static"]),
     default="mesh",
-    help="mesh, hyparview, scamp-v1, ..., static; see docs.",
+    help="The overlay, such as mesh or hyparview.",
 )
 @click.option("--state", metavar="FILE", help="Persist the membership across restarts.")
 @click.option("--tls-certificate", metavar="FILE", help="The node's certificate.")
