@@ -17,7 +17,7 @@ from sphinx.application import Sphinx
 ONE_PAGE = "start/one-page"
 ONE_PAGE_NOTE = "Working examples of the whole toolkit, and the mistakes to avoid."
 # The format reserves the heading "Optional" for links that a reader with little context can skip.
-OPTIONAL_PREFIXES = ("changelog", "contributing/", "reference/", "upgrading")
+OPTIONAL_PREFIXES = ("changelog", "contributing/", "reference/")
 
 
 def walk_contents(app: Sphinx, docname: str) -> Iterator[str]:

@@ -78,7 +78,7 @@ def _read_imports(source_tree: Path) -> Iterator[Entry]:
     guides = [
         page
         for page in docs.rglob("*.md")
-        if page.relative_to(docs).parts[0] not in {"_build", "contributing", "upgrading.md"}
+        if page.relative_to(docs).parts[0] not in {"_build", "contributing"}
     ]
     for path in [source_tree / "README.md", *guides, *source_tree.glob("examples/**/*.py")]:
         for statement in IMPORT.findall(path.read_text("utf-8")):
