@@ -2,7 +2,7 @@
 """Run scenarios and write their tables and plots: `python -m benchmarks.simulations [NAME...]`.
 
 Scenarios are read from `examples/cluster/simulations`. Tables and plots are written to
-`build/simulations`, and docs/contributing/protocols.md quotes them. The output is deterministic.
+`build/simulations`. The output is deterministic.
 Every run also regenerates docs/images/overlay.svg.
 """
 
