@@ -26,8 +26,8 @@ LINKED_PATH = re.compile(r"(?<=\]\()[\w./-]+\.\w+(?=[#)])")
 API_PAGE = re.compile(r"(?<=\]\()[\w./-]+\.md(?=#heliograph\.)")
 # The entries of an index page. Its other links are cross-references, which the sidebar omits.
 LIST_ENTRY = re.compile(r"(?m)^- \[(.+?)\]\(([\w./-]+)\.md\)")
-REFERENCE_ENTRY = re.compile(r"(?m)^(?:\||- \[).*?\]\(([\w./-]+)\.md\)")
-# In these indexes, the pages under a subheading belong to other sections' sidebars.
+SIBLING_PAGE = re.compile(r"\]\(([\w-]+)\.md\)")
+# These indexes also list pages in tables, and a page may appear more than once.
 REFERENCE_INDEXES = ("reference/api/index", "reference/events/index")
 # An orphan needn't be in the navigation.
 ORPHAN = "---\norphan: true\n---\n"
@@ -52,11 +52,10 @@ def convert_links(app: Sphinx, docname: str, source: list[str]) -> None:
 
 def add_navigation(_app: Sphinx, docname: str, source: list[str]) -> None:
     """Append toctrees to an index page, so that the sidebar shows its entries below it."""
-    sections = re.split(r"(?m)^(?=## )", source[0])
     if docname in REFERENCE_INDEXES:
-        source[0] += format_toctree(REFERENCE_ENTRY.findall(sections[0]))
+        source[0] += format_toctree(dict.fromkeys(SIBLING_PAGE.findall(source[0])))
     elif docname == "index":
-        for section in sections[1:]:
+        for section in re.split(r"(?m)^(?=## )", source[0])[1:]:
             heading = section.partition("\n")[0].removeprefix("## ")
             source[0] += format_toctree(list_entries(section), caption=heading)
     elif docname.endswith("/index"):

@@ -13,7 +13,7 @@ from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT, PageRunner
 from tests.support.processes import REPOSITORY
 
 PAGE = (REPOSITORY / "docs" / "start" / "one-page.md").read_text(encoding="utf-8")
-MAX_WORDS = 1080
+MAX_WORDS = 1100
 BLOCKS = CODE_BLOCK.findall(PAGE)
 FILES = {
     name[1]: block

@@ -32,11 +32,11 @@ def read_next_pages(page: Path) -> list[Path]:
     return find_linked_pages(sentence[1], page.parent) if sentence else []
 
 
-def test_reading_path_leads_from_installation_to_the_collector() -> None:
+def test_reading_path_leads_from_installation_to_the_backends() -> None:
     first, *_, last = read_steps()
 
     assert first == [DOCS / "start" / "install.md"]
-    assert last == [DOCS / "opentelemetry" / "collector.md"]
+    assert last == [DOCS / "production" / "backends.md"]
 
 
 def test_next_links_follow_the_index() -> None:

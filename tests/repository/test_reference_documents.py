@@ -307,7 +307,7 @@ class Row(NamedTuple):
 
 
 def page_section(heading: str) -> str:
-    page = (REPOSITORY / "docs/start/components.md").read_text("utf-8")
+    page = (REPOSITORY / "docs/reference/events/origins.md").read_text("utf-8")
     return page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
 
 
