@@ -76,7 +76,8 @@ def test_record_that_a_worker_forwards_is_exported_once(collector, tmp_path, sta
     selection = (
         f"import multiprocessing\nmultiprocessing.set_start_method({start_method!r}, True)\n"
     )
-    script.write_text(selection + recipe("start/workers.md", "### Logging through"), "utf-8")
+    program = recipe("opentelemetry/frameworks.md", "### Logging through")
+    script.write_text(selection + program, "utf-8")
 
     run_script(script, cwd=tmp_path, export_to=collector)
 

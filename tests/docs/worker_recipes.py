@@ -24,7 +24,7 @@ from tests.support.scripted_collector import ScriptedCollector, serve_otlp_http
 
 pytestmark = pytest.mark.slow
 
-WORKERS = "start/workers.md"
+FRAMEWORKS = "opentelemetry/frameworks.md"
 COLLECTOR_LATENCY_S = 0.05
 SHORT_INTERVALS = {"OTEL_BSP_SCHEDULE_DELAY": "100", "OTEL_BLRP_SCHEDULE_DELAY": "100"}
 ROUNDS = 10
@@ -123,10 +123,10 @@ def send_in_rounds(cluster, collector, span_name):
 
 def test_kafka_consumer_continues_each_trace_and_stops_on_sigterm(tmp_path, collector):
     (tmp_path / "mill").mkdir()
-    (tmp_path / "mill.yaml").write_text(read_blocks(WORKERS, "yaml")[0], "utf-8")
+    (tmp_path / "mill.yaml").write_text(read_blocks(FRAMEWORKS, "yaml")[0], "utf-8")
     generate = ("catalog", "python", "mill.yaml", "--output", "mill/events.py")
     assert run_process(BIN / "heliograph", *generate, cwd=tmp_path).returncode == 0
-    write_program(WORKERS, "mill/consumer.py", tmp_path)
+    write_program(FRAMEWORKS, "mill/consumer.py", tmp_path)
     cluster = MockCluster()
     variables = {"KAFKA_SERVERS": cluster.address, **SHORT_INTERVALS}
 
