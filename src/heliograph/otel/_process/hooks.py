@@ -2,8 +2,54 @@
 """Hooks: the named changes to the host process, such as monkey patches and signal handlers.
 
 Code that changes the process does so under one of these names, so that users can turn the change
-off. docs/reference/processes.md describes each hook, and a test compares that list with a snapshot
-of the process.
+off. A test compares the list below with a snapshot of the process. `otel.configure` installs every
+hook, but those from `log_export` on only with `auto_instrument=True`. `otel.instrument` installs
+`signals`, `atexit`, `os_exit` and `log_fields`. A hook that fails logs one warning and is skipped.
+
+Hooks:
+    signals: Installs handlers for `SIGTERM` and `SIGHUP`, and for SIGINT if it is `SIG_DFL`. Wraps
+        the handlers of uvicorn (`Server.handle_exit`) and gunicorn (`Worker.init_signals` and
+        `ASGIWorker.init_signals`). In a pool's worker, takes the wakeup descriptor and starts a
+        thread. If disabled, a signal that terminates the process loses pending data.
+    atexit: Registers the `atexit` handler for the final flush.
+    os_exit: Wraps `os._exit`. It flushes in children of `multiprocessing`, and in processes that
+        have imported Airflow's task supervisor, Celery's pool, RQ's worker or PySpark's worker.
+    spawn: Makes `spawn` and `forkserver` children call `configure` when they start.
+    log_fields: Wraps `Logger.callHandlers` to add four `otel*` fields and the bound fields to every
+        log record. Importing `heliograph.otel` wraps `Formatter.formatMessage` to supply defaults,
+        which only the environment variable prevents. If disabled, `OTEL_PYTHON_LOG_CORRELATION` is
+        ignored.
+    log_export: Wraps `Logger.callHandlers`, `Handler.handle` and `Handler.__init__`. If
+        `logging.handlers` or loguru is imported, also searches the heap for instances of
+        `LoggingHandler` and `QueueListener`.
+    instrumentations: Enables the installed instrumentations, which patch their libraries. Wraps the
+        constructors of web applications, such as `Flask.__init__`, and adds a `sys.meta_path`
+        finder for pymodbus.
+    import_hook: Adds a `sys.meta_path` finder that instruments each library when it is imported.
+        For Django, wraps `BaseHandler.load_middleware`. Patches SQLAlchemy's instrumentation so
+        that it doesn't import the asyncio extension and the ORM. If disabled, `configure` imports
+        and instruments all libraries immediately, and Django needs `DJANGO_SETTINGS_MODULE` first.
+    existing_objects: Scans the heap for applications and engines, rebinds instrumented functions
+        that modules have already imported, and warns about earlier Kafka clients and taskiq
+        brokers.
+    request_boundaries: Wraps the ASGI and Django instrumentations' middleware, Django's
+        `ASGIHandler.__call__`, and streamed bodies. Connects to Flask's and Django's signals, and
+        reorders the Flask instrumentation's hooks. If disabled, request spans can be missing, end
+        early, or join an earlier request.
+    prometheus_client: Patches prometheus_client's registry and the classes of its metrics. Adds a
+        `sys.meta_path` finder until it is imported, and a fork hook that runs in the child.
+    none: These changes belong to no hook. `configure` starts the daemon threads `heliograph-otel-*`
+        and `heliograph-end`, registers fork hooks, and wraps OpenTelemetry's global propagator
+        unless `propagate=False`. With `auto_instrument=True`, it sets the global providers, which
+        register their own exit handlers. Importing heliograph registers an `atexit` handler that is
+        idle until then.
+
+When the last bridge has shut down, and no live page is recording, the threads stop. The propagator
+and the hooks `signals`, `atexit`, `os_exit`, `spawn` and `log_export` are then restored, unless
+other code has wrapped or replaced them. Signal handlers can only be restored in the main thread.
+`log_fields` stays, because a log format may name its fields. So do the instrumentations, the other
+patches and the global providers, which export nothing until another bridge enables
+auto-instrumentation.
 """
 
 from __future__ import annotations
