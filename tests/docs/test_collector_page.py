@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Collector guide agrees with the configurations that `tests/examples` runs."""
+"""The backends guide agrees with the configurations that `tests/examples` runs."""
 
 import re
 
@@ -9,7 +9,7 @@ import yaml
 from tests.docs.page_runner import FILE_NAME_COMMENT, read_blocks
 from tests.support.processes import EXAMPLES
 
-PAGE = "opentelemetry/collector.md"
+PAGE = "production/backends.md"
 SHIPPED = EXAMPLES / "observability/collector"
 
 
@@ -18,6 +18,7 @@ def test_page_shows_the_shipped_files():
         FILE_NAME_COMMENT.match(block)[1]: yaml.safe_load(block)
         for block in read_blocks(PAGE, "yaml")
     }
+    del shown["prometheus.yaml"]  # the setup without a Collector
 
     assert shown == {
         path.name: yaml.safe_load(path.read_text("utf-8")) for path in SHIPPED.glob("*-push.yaml")
