@@ -28,7 +28,7 @@ pytestmark = pytest.mark.slow
 DEPLOYING = "production/deploying.md"
 FRAMEWORKS = "opentelemetry/frameworks.md"
 MODBUS = "modbus/quickstart.md"
-NOTEBOOKS = "opentelemetry/notebooks.md"
+NOTEBOOKS = "../examples/notebooks/README.md"
 
 # The recipes have no catalog, so they are expected to log this notice.
 UNDECLARED_NOTICE = "No catalog declares"

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs.engines_guide import assert_job_is_complete, write_files
-from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT
+from tests.docs.page_runner import CODE_BLOCK, PageRunner
 from tests.support.exporting import run_script
 from tests.support.processes import EXAMPLES, REPOSITORY
 
@@ -23,16 +23,17 @@ def project(tmp_path_factory):
     return directory
 
 
-def test_page_tests_start_no_engine():
-    """They run console blocks and unnamed Python blocks, outside a network namespace."""
-    executed = [
-        block.partition(" --output")[0]
-        for language, block in CODE_BLOCK.findall(PAGE)
-        if language != "sh" and not FILE_NAME_COMMENT.fullmatch(block.partition("\n")[0])
-    ]
+@pytest.mark.thorough
+def test_airflow_catalog_generates_the_module_that_the_dag_imports(tmp_path):
+    blocks = dict(CODE_BLOCK.findall(PAGE.partition("## Airflow")[2]))
 
-    assert executed == ["$ heliograph catalog python billing.yaml"]
-    assert PAGE.count("\n$ ") == len(executed)
+    with PageRunner(tmp_path) as reader:
+        reader.write("billing.yaml", blocks["yaml"])
+        reader.run_console_block(blocks["console"])
+        reader.run_command("cd dags && python -c 'from billing_events import RUN'")
+
+    assert "from billing_events import RUN\n" in blocks["python"]
+    compile(blocks["python"], "billing.py", "exec")
 
 
 def test_page_shows_the_pool_driver_of_the_example():
