@@ -13,12 +13,19 @@ import pytest
 
 from tests.docs.page_runner import PageRunner
 from tests.support.ports import free_port
+from tests.support.processes import REPOSITORY
 from tests.support.waiting import wait_until
 
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 PORT_OPTION = re.compile(r" --port (\d+)")
 DEFAULT_SIMULATOR_PORT = "1502"
 DEFAULT_COLLECTOR_ADDRESS = "127.0.0.1:4318"
+
+
+def read_sections(first: str, end: str) -> str:
+    """Return the gateway's guide from the heading `first` up to the heading `end`."""
+    lines = (REPOSITORY / "docs/applications/gateway.md").read_text("utf-8").splitlines()
+    return "\n".join(lines[lines.index(first) : lines.index(end)])
 
 
 class GatewayPageRunner(PageRunner):

@@ -15,11 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.gateway_page_runner import GatewayPageRunner
+from tests.docs.gateway_page_runner import GatewayPageRunner, read_sections
 from tests.docs.page_runner import CODE_BLOCK, FILE_NAME_COMMENT
 from tests.support.processes import BIN, REPOSITORY
 
-PAGE = REPOSITORY / "docs/applications/gateway-service.md"
 UNIT = REPOSITORY / "examples/gateway/heliograph-gateway.service"
 SUDO = re.compile(r"(?m)^\$ sudo (-u heliograph )?")
 SYSTEM_SETUP = re.compile(r"apt-get |python3\.15 -m venv |useradd |\S+/pip |.* /etc/systemd/")
@@ -59,16 +58,19 @@ def run_step(runner, step):
 
 @pytest.mark.thorough
 def test_service_page_prints_the_documented_output(tmp_path):
-    page = PAGE.read_text("utf-8")
+    example = read_sections("## Modbus proxy", "### Meter emulation")
+    deployment = read_sections("## Deployment", "## Limits")
 
-    with GatewayPageRunner(tmp_path, page) as runner:
+    with GatewayPageRunner(tmp_path, example + deployment) as runner:
         del runner.environment["OTEL_EXPORTER_OTLP_ENDPOINT"]  # the page has no collector
-        for language, block in CODE_BLOCK.findall(page):
-            if language == "console":
-                for step in re.split(r"(?m)^(?=\$ )", SUDO.sub("$ ", block))[1:]:
-                    run_step(runner, step)
-            else:
+        for language, block in CODE_BLOCK.findall(example):
+            if language == "yaml":
                 runner.write(FILE_NAME_COMMENT.match(block)[1], block)
+            elif block.startswith("$ heliograph modbus serve"):
+                runner.run_console_block(block)
+        for _, block in CODE_BLOCK.findall(deployment):
+            for step in re.split(r"(?m)^(?=\$ )", SUDO.sub("$ ", block))[1:]:
+                run_step(runner, step)
 
     assert {path.name for path in (tmp_path / "etc").iterdir()} == {"gateway.yaml", "inverter.yaml"}
     assert (tmp_path / "state" / "gateway.writes").exists()

@@ -25,12 +25,9 @@ from tests.support.processes import REPOSITORY
 # These pages have dedicated tests, or need something that only a reader has.
 RUN_ELSEWHERE = {
     "docs/applications/beam-observer.md",
-    "docs/applications/gateway-service.md",
     "docs/applications/gateway.md",
     "docs/applications/live-page.md",
-    "docs/applications/modbus-proxy.md",
     "docs/core/testing.md",
-    "docs/opentelemetry/migration.md",
     "docs/opentelemetry/multiprocess.md",
     "docs/opentelemetry/prometheus.md",
     "docs/start/one-page.md",

@@ -204,9 +204,7 @@ def test_container_extras_support_a_gateway_with_mqtt(wheel: Path, tmp_path: Pat
     assert (completed.returncode, "no errors" in completed.stderr) == (0, True), completed.stderr
 
 
-@pytest.mark.parametrize(
-    "path", ["examples/gateway/Containerfile", "docs/applications/gateway-service.md"]
-)
+@pytest.mark.parametrize("path", ["examples/gateway/Containerfile", "docs/applications/gateway.md"])
 def test_gateway_installation_needs_no_compiler_on_32_bit_linux(path: str) -> None:
     text = (PROJECT / path).read_text("utf-8")
     extras = ",".join(re.findall(r'\[([\w,-]+)\]"', text)).split(",")

@@ -50,7 +50,8 @@ GROUP: Final = Record(
         Key(
             "names",
             ListOf(_MAPPING, min_items=1),
-            "The mappings to read",
+            "The mappings to read. List a SunSpec setting such as `123.WMaxLimPct` here to control "
+            "it from Home Assistant",
             default_description="all",
         ),
         Key(
@@ -82,7 +83,8 @@ _ALARM: Final = Record(
         Key(
             "above",
             Number(),
-            "The upper limit",
+            "The upper limit. For enums and flags, it applies to the raw number, so 0 raises the "
+            "alarm when any flag is set",
             default_description="`alarm_above` of the device file",
         ),
         Key(
@@ -94,7 +96,8 @@ _ALARM: Final = Record(
         Key(
             "for",
             Duration(above=0, below=86401),
-            "How long the value must stay beyond the limit",
+            "How long the value must stay beyond the limit. To ignore a single spike, make it "
+            "longer than the poll interval",
             default_description="none",
             default=0.0,
         ),
@@ -207,7 +210,8 @@ _SERVE: Final = Record(
             "as",
             Choice("kind of meter", METERS),
             "The meter to emulate, for EV chargers and batteries that support only that model. "
-            "Values are converted to its units, and are not served if older than `cache_ttl`",
+            "Values need a `unit`, and are not served if older than `cache_ttl`. Grid values such "
+            "as `grid_active_power` take precedence. The EM24 needs voltages, currents and powers",
             default_description="no emulation",
         ),
         Key(
@@ -285,7 +289,7 @@ _DEVICE: Final = Record(
             "silent_hours",
             Either(_HOURS, ListOf(_HOURS, min_items=1)),
             "Daily time ranges, in the process's local time, during which the device may be "
-            "offline or lack values",
+            "offline or lack values. The `modboss` metrics and alerts still see failed requests",
             default_description="none",
         ),
         Key(
@@ -346,7 +350,8 @@ _DEVICE: Final = Record(
         Key(
             "single_writes",
             Flag(),
-            "Whether to write a single value with function code 5 or 6 instead of 15 or 16",
+            "Whether to write a single value with function code 5 or 6 instead of 15 or 16. Turn "
+            "it off for a device that rejects or ignores 5 and 6",
             default=True,
         ),
     ),
@@ -399,7 +404,7 @@ CLUSTER: Final = Record(
             "secret_file",
             _FILE,
             "Path to a file containing the shared secret of at least 16 bytes. During a rotation, "
-            "it has one key per line",
+            "it has one key per line. `--check` and `doctor` need the secret too",
             default_description="the environment variable HELIOGRAPH_CLUSTER_SECRET, or none",
         ),
         Key("tls", _TLS, "TLS settings", default_description="none, so traffic is not encrypted"),
@@ -498,7 +503,8 @@ DISK_BUFFER: Final = Record(
             "directory",
             _FILE,
             "The buffer's directory, which several gateways may share. Under systemd, it is in "
-            "the state directory",
+            "the state directory. Containers that share it need different paths for this file, or "
+            "one can publish another's MQTT readings",
             default_description="this file's name with the extension `.kept`",
         ),
         Key(
@@ -596,9 +602,8 @@ _MQTT: Final = Record(
         Key(
             "topic",
             Text("a topic", r"[^\s#+$/][^\s#+]*[^\s#+/]|[^\s#+$/]", "heliograph/barn"),
-            "The topic prefix, which must be the same for all gateways in a fleet. Values are "
-            "published to `TOPIC/DEVICE/state`, and readings buffered during an outage to "
-            "`TOPIC/DEVICE/missed`",
+            "The topic prefix. Clustered gateways must share one, and independent gateways need "
+            "different ones if their device names overlap",
             default="heliograph",
         ),
         Key(
@@ -705,16 +710,14 @@ GATEWAY: Final = Record(
         Key(
             "health",
             _LISTEN,
-            "The listen address for `/healthz` and `/readyz`",
+            "The listen address for `/healthz`, `/readyz` and `/health`",
             default_description="none",
         ),
         Key(
             "page",
             Either(_LISTEN, PAGE, Table),
             "The listen address of the web page, which shows current problems and each device's "
-            "last few hours. At `127.0.0.1`, only local browsers can connect. At any other "
-            "address, the URL must start with a token, which is printed in the log and is sent "
-            "unencrypted",
+            "last few hours. The page requires a token, which is sent unencrypted",
             default_description="none",
         ),
         Key(
@@ -733,7 +736,8 @@ GATEWAY: Final = Record(
         Key(
             "shutdown_timeout",
             _UP_TO_A_DAY,
-            "Timeout for a graceful shutdown. Writing the safe values may take a fifth of it",
+            "Timeout for a graceful shutdown. Writing the safe values may take a fifth of it, so "
+            "raise it for a slow line or many leases",
             default=10.0,
         ),
     ),
@@ -794,5 +798,5 @@ def _reference() -> Iterator[str]:
     yield ""
     yield "A duration is a number of seconds, or has one of the units `ms`, `s`, `min`, `h` and"
     yield "`d`, as in `500ms` or `10 min`. Valid settings that have no effect in combination are"
-    yield "[reported as warnings](gateway.md#configuration-warnings)."
+    yield "[reported as warnings](../applications/gateway.md#checking-the-configuration)."
     yield from GATEWAY.tables()
