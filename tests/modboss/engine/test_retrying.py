@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import math
+import pickle
 from typing import Any
 
 import pytest
@@ -41,6 +42,15 @@ def test_overflowing_delay_is_capped() -> None:
 def test_jitter_does_not_use_the_global_generator() -> None:
     with global_random_untouched():
         assert len({RetryPolicy().pause(1) for _ in range(3)}) == 3
+
+
+def test_pickled_policy_equals_its_original_and_has_independent_jitter() -> None:
+    policy = RetryPolicy(attempts=5, retry_on=is_transient)
+    pickled = pickle.dumps(policy)
+    first, second = pickle.loads(pickled), pickle.loads(pickled)
+
+    assert first == policy
+    assert first.pause(1) != second.pause(1)
 
 
 def test_jitter_shortens_the_delay() -> None:

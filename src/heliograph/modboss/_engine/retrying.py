@@ -27,6 +27,11 @@ RetryOn: TypeAlias = (
 )
 
 
+def _draw_jitter() -> float:
+    """Return a random number. Pickling `rng.random` instead would copy the generator."""
+    return rng.random()
+
+
 @set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class RetryPolicy:
@@ -59,7 +64,7 @@ class RetryPolicy:
     sleep: Callable[[float], Awaitable[object] | None] | None = None
     """Called with the delay in seconds; async operations await its result. Defaults to
     `time.sleep`, or to the sleep function of the running async library (asyncio or Trio)."""
-    random: Callable[[], float] = rng.random
+    random: Callable[[], float] = _draw_jitter
     """Returns a random number in [0, 1) for the jitter."""
 
     def __post_init__(self) -> None:
