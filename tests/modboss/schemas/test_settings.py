@@ -245,6 +245,8 @@ d,holding_register,5h,uint16
     [
         ({"missing": 5}, "missing is 5; the only schema-wide sentinel is NaN"),
         ({"first_address": 7}, "first_address is 7; expected 0, 1, 40001 or 400001"),
+        ({"first_address": 30001}, "use 40001, which also covers"),
+        ({"first_address": 100001}, "use 400001, which also covers"),
         ({"first_address": {"coil": 7}}, "first_address is {'coil': 7}; expected 0"),
         ({"connection": 5}, "connection is 5; expected a mapping such as {'unit': 1}"),
         ({"connection": {"unti": 1}}, "connection has no 'unti'; did you mean 'unit'"),

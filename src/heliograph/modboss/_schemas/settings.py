@@ -166,6 +166,10 @@ def _check_first_address(option: str, value: Any, _settings: Settings) -> _Check
         return {
             "first": MappingProxyType(dict(zip(OBJECT_TYPES, FIRST_ADDRESSES[value], strict=True)))
         }, []
+    for holding, *others in FIRST_ADDRESSES.values():
+        if type(value) is int and value in others:
+            text = f"{option} is {value}; use {holding}, which also covers addresses from {value}"
+            return _invalid_option(option, text, value)
     first = dict.fromkeys(OBJECT_TYPES, 0)
     for key, number in value.items() if isinstance(value, MappingOf) else [(None, None)]:
         if key not in _PLURALS or type(number) is not int or number < 0:
