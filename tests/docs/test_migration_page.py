@@ -12,10 +12,11 @@ from tests.docs.page_runner import PageRunner
 from tests.support.exporting import run_script, running_app, unreachable_endpoint
 from tests.support.processes import BIN, REPOSITORY
 
-PAGE = (REPOSITORY / "docs/opentelemetry/migration.md").read_text("utf-8")
+GUIDE = (REPOSITORY / "docs/opentelemetry/export.md").read_text("utf-8")
+PAGE = GUIDE.partition("\n## Migrating from the OpenTelemetry SDK\n")[2]
 [BEFORE] = re.findall(r"(?ms)^```python\n(# shop.py\n.*?)^```$", PAGE)
 EDITS = re.findall(r"(?ms)^```diff\n(.*?)^```$", PAGE)
-FIRST_STEP = PAGE.partition("\n## 1.")[2].partition("\n## 2.")[0]
+FIRST_STEP = PAGE.partition("\n### 1.")[2].partition("\n### 2.")[0]
 # Only the variables that the step names, so that the test relies on the real defaults.
 VARIABLES = dict(re.findall(r"(OTEL_PYTHON_DISTRO|OTEL_EXPORTER_\w+)=([\w/]+)", FIRST_STEP))
 LAUNCHER = ["opentelemetry-instrument", str(BIN / "uvicorn"), "shop:app", "--port", "{port}"]
