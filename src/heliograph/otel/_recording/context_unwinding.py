@@ -15,8 +15,8 @@ stay. Each end is therefore classified first, and its `_Ending` decides what hap
 An end is never in order if an enclosing block has already exited, as can happen with an
 `ExitStack`, because restoring the context would bring that block back.
 
-The manual states the first and last rule in `opentelemetry/mapping.md`, and the other two in
-`opentelemetry/limits.md`, under "Event mapping". Two flags keep an ended span from being a parent:
+The manual states the first rule in `opentelemetry/mapping.md`. Two flags keep an ended span from
+being a parent:
 
 *   `left_behind`: the span has ended, but is still in a context or may return to one. It reports
     its predecessor's IDs from then on.
