@@ -17,7 +17,7 @@ from tests.support.collectors import FakeCollector
 from tests.support.exporting import PROCESS_TIMEOUT_S, run_script, running_app
 from tests.support.http_client import http_request
 from tests.support.ports import free_port
-from tests.support.processes import REPOSITORY, run_process
+from tests.support.processes import EXAMPLES, REPOSITORY, run_process
 from tests.support.scraping import parse_samples
 from tests.support.waiting import wait_until
 
@@ -220,12 +220,63 @@ def test_comparison_lists_the_series_that_have_disappeared(tmp_path, old, new, m
     after = run_script(f"import prometheus_client\n{program}{PRINT_SCRAPE}", cwd=tmp_path)
     (tmp_path / "before.txt").write_text(before.stdout, "utf-8")
     (tmp_path / "after.txt").write_text(after.stdout, "utf-8")
-    [arguments] = re.findall(r"(?m)^python (compare_series.*)$", PAGE)
+    [(script, arguments)] = re.findall(r"(?m)^python (compare_series.py) (.*)$", PAGE)
 
-    result = run_process(sys.executable, *arguments.split(), cwd=tmp_path)
+    result = run_process(sys.executable, str(EXAMPLES / script), *arguments.split(), cwd=tmp_path)
 
-    assert result.stderr == (f"missing: {missing}\n" if missing else "")
+    assert re.findall(r"(?m)^missing: (\S+)", result.stdout) == ([missing] if missing else [])
     assert result.returncode == bool(missing)
+
+
+@pytest.mark.thorough
+def test_custom_registry_is_served_with_the_default_collectors():
+    samples = parse_samples(run_script(FILES["existing.py"] + PRINT_SCRAPE).stdout, "")
+
+    assert samples["shop_refunds_total"] == 1
+    assert any(series.startswith("python_info") for series in samples)
+
+
+@pytest.mark.thorough
+def test_unregistered_default_collectors_are_not_served():
+    collectors = re.findall(r"`([A-Z]+_COLLECTOR)`", PAGE)
+    unregister = "".join(
+        f"prometheus_client.REGISTRY.unregister(prometheus_client.{name})\n" for name in collectors
+    )
+
+    output = run_script(FILES["existing.py"] + unregister + PRINT_SCRAPE).stdout
+
+    assert parse_samples(output, "process_") == parse_samples(output, "python_") == {}
+
+
+@pytest.mark.thorough
+def test_existing_metrics_are_served_without_instrumenting_other_libraries():
+    [disabled] = re.findall(r"OTEL_PYTHON_DISABLED_INSTRUMENTATIONS='(.+?)'", PAGE)
+    script = (
+        "import requests\nsend = requests.Session.send\n"
+        f"{FILES['existing.py']}assert requests.Session.send is send{PRINT_SCRAPE}"
+    )
+
+    completed = run_script(script, OTEL_PYTHON_DISABLED_INSTRUMENTATIONS=disabled)
+
+    assert parse_samples(completed.stdout, "shop_refunds_total") == {"shop_refunds_total": 1}
+    assert completed.stderr == ""
+
+
+REMOVE_SERIES = """
+tasks = prometheus_client.Counter("tasks", "", ["worker"])
+tasks.labels("departed").inc()
+tasks.remove("departed")
+"""
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("is_shared", [False, pytest.param(True, marks=posix_only)])
+def test_remove_only_works_without_a_shared_directory(tmp_path, is_shared):
+    variables = {"HELIOGRAPH_MULTIPROCESS_DIR": str(tmp_path / "shared")} if is_shared else {}
+
+    output = run_script(FILES["existing.py"] + REMOVE_SERIES + PRINT_SCRAPE, **variables).stdout
+
+    assert ('tasks_total{worker="departed"}' in parse_samples(output, "tasks_")) == is_shared
 
 
 def test_definitions_have_the_listed_prometheus_names():
