@@ -4,12 +4,12 @@
 from __future__ import annotations
 
 import weakref
+from _thread import RLock
 from collections import Counter, deque
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache, lru_cache, partial
 from itertools import count
-from threading import RLock
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeAlias
 
 import heliograph
@@ -939,7 +939,9 @@ def _create_locks(groups: Sequence[tuple[str, ...]]) -> Mapping[str, Any]:
     """Return a lock for each event. Events that update a common table share one.
 
     The locks are reentrant, because a finalizer or a signal handler may emit an event while its
-    thread holds one.
+    thread holds one. Like all locks that an event takes, they come from `_thread`: under gevent,
+    `threading.RLock` is written in Python, so Ctrl+C can leave it held. Other greenlets can enter a
+    native lock, so code that holds one must not wait.
     """
     parents: dict[str, str] = {}
 

@@ -13,8 +13,8 @@ import logging
 import mmap
 import os
 import struct
-import threading
 import time
+from _thread import RLock
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -136,7 +136,7 @@ class Journal:
         self._swaps = 0
         self._use_page_cache = young
         # The lock is reentrant because a signal handler may add an item during another addition.
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._frames: dict[Frame, int] = {}
         self._series_count = 0
         self._series: dict[Frame, dict[bytes, Series]] = {}
@@ -327,7 +327,7 @@ class Journal:
 
     def leave(self) -> None:
         """Stop writing to the files in a forked child, because they belong to the parent."""
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._active, self._standby = _Half(None), _Half(None)
         self._filled = (self._active,)
         self._series_fd = None

@@ -8,9 +8,9 @@ import json
 import os
 import struct
 import sys
-import threading
 import time
 import uuid
+from _thread import RLock
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
@@ -72,7 +72,7 @@ class SharedDirectory:
     def _reset(self) -> None:
         self._process = os.getpid()
         self._held: set[int] = set()
-        self._lock = threading.RLock()
+        self._lock = RLock()
 
     def exists(self) -> bool:
         try:
@@ -136,7 +136,7 @@ def _lock(file: int, offset: int) -> bool:
 
 
 _directories: Final[dict[tuple[int, int], SharedDirectory]] = {}
-_open_lock: Final = threading.RLock()
+_open_lock: Final = RLock()
 hold_during_fork("folders", lambda: (_open_lock,))
 
 

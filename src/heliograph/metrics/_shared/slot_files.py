@@ -21,7 +21,7 @@ from __future__ import annotations
 import json
 import mmap
 import os
-import threading
+from _thread import RLock
 from array import array
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -143,7 +143,7 @@ class Slot:
         self._chunks: dict[int, Cells] = {}
         self._next_free_cell = len(HEADER)
         # Guards appends to the files, because tables with different locks all write here.
-        self._append_lock = threading.RLock()
+        self._append_lock = RLock()
         try:
             self._open()
         except OSError:

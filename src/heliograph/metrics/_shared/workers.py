@@ -6,8 +6,8 @@ from __future__ import annotations
 import errno
 import logging
 import os
-import threading
 import time
+from _thread import RLock
 from collections import deque
 from collections.abc import Callable, Container, Mapping, Sequence
 from functools import partial
@@ -50,7 +50,7 @@ class Workers:
         self.directory: Path = Path(directory).absolute()
         self.service: str = service
         # Reentrant, because a finalizer may emit an event while the lock is held.
-        self.lock: Any = threading.RLock()
+        self.lock: Any = RLock()
         self._mirrors: list[Mirror] = []
         self._release: Callable[[], object] | None = None
         self._reported = ""

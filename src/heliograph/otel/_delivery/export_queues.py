@@ -8,8 +8,8 @@ attempt can be retried without losing data.
 from __future__ import annotations
 
 import math
-import threading
 import time
+from _thread import RLock
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -116,7 +116,7 @@ class _BaseSource:
     def restart(self) -> None:
         self._released = 0
         # The lock is reentrant because a signal handler or a finalizer may end a span mid-update.
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._dropped: Counter[str] = Counter()
 
     def gather(self, *, early: bool = False, until: float | None = None) -> None:

@@ -7,7 +7,7 @@ thread. Nothing is measured while the export works.
 
 from __future__ import annotations
 
-import threading
+from _thread import RLock
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress
@@ -38,7 +38,7 @@ class MemoryBudget:
         self._total_bytes = 0
         self._removed = 0
         # The lock is reentrant because a signal handler or a finalizer may end a span mid-check.
-        self._lock = threading.RLock()
+        self._lock = RLock()
 
     def is_exhausted(self, removed: int) -> bool:
         """Return whether the queued items have used up the budget.

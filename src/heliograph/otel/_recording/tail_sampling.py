@@ -19,7 +19,7 @@ service that sends no threshold, `TailSampler` samples by a hash of the ID and w
 from __future__ import annotations
 
 import logging
-import threading
+from _thread import RLock
 from collections import deque
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
@@ -135,7 +135,7 @@ class TailSampler(ObservingSampler):
         self._reset()
 
     def _reset(self) -> None:
-        self._lock = threading.RLock()
+        self._lock = RLock()
         self._updates: deque[tuple[Callable[[Any], list[Any]], object]] = deque()
         self._is_updating = False
         self._traces: dict[int, _Trace] = {}
