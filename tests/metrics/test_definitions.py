@@ -267,3 +267,11 @@ def test_gauge_takes_the_arguments_of_last_value(options: dict[str, Any]) -> Non
 
     assert repr(gauge) == repr(metrics.last_value("shop.queue.time", unit="s", **options))
     assert inspect.signature(metrics.gauge) == inspect.signature(metrics.last_value)
+
+
+@pytest.mark.parametrize("method", ["labels", "inc", "dec", "set", "observe"])
+def test_prometheus_client_methods_name_the_event_to_emit(method: str) -> None:
+    definition = metrics.counter("shop.orders", event=EVENT, tags=["country"])
+
+    with pytest.raises(AttributeError, match=rf"heliograph\.execute\('{EVENT}'"):
+        getattr(definition, method)

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from fractions import Fraction
-from typing import Any, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from heliograph._util.public_classes import set_module
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT, DEFAULT_BUCKETS
@@ -127,3 +127,16 @@ class Definition:
     def error_type(self) -> bool:
         """Whether the derived tag `error.type` is added."""
         return bool(self.errors)
+
+    if not TYPE_CHECKING:  # pragma: no branch - type checkers must keep rejecting these names
+
+        def _explain_recording(self) -> None:
+            event = self.events[0] if self.events else "EVENT"
+            raise AttributeError(
+                f"the metric {self.name} has no methods that record values, because it aggregates "
+                f"events; call heliograph.execute({event!r}, measurements, metadata), with its "
+                "labels in the metadata"
+            )
+
+        # prometheus_client's methods. `__getattr__` would slow down every other attribute.
+        labels = inc = dec = set = observe = property(_explain_recording)
