@@ -489,7 +489,7 @@ def test_undeclared_export_can_be_disabled(monkeypatch, caplog):
         == set()
     )
     assert "HELIOGRAPH_UNDECLARED is 'false'" in caplog.text
-    assert "so they are not exported: app.start_.start" in caplog.text
+    assert "No catalog declares" not in caplog.text
     assert len(argument_wins.spans) == 3
     with pytest.raises(ConfigurationError, match="undeclared"):
         configure("none", undeclared="maybe", telemetry=Telemetry())

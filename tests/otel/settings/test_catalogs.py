@@ -94,11 +94,21 @@ def test_catalog_is_selected_by_the_environment(project, monkeypatch):
 
 
 @pytest.mark.medium
-def test_undeclared_events_are_logged_once(project, caplog):
+def test_events_that_are_dropped_on_purpose_are_not_logged(project, caplog):
     assert set(exported_event_names()) == {"heliograph.catalog.violation"}
 
-    (line,) = [each for each in caplog.messages if "No catalog declares" in each]
-    assert "not exported: mail.sent, shop.order.placed." in line
+    assert not caplog.messages
+
+
+@pytest.mark.medium
+def test_misspelled_event_is_logged_even_if_undeclared_events_are_dropped(caplog):
+    telemetry = Telemetry()
+    with configure("none", telemetry=telemetry, catalogs=SHOP, undeclared="drop"):
+        telemetry.execute("shop.order.plcaed", {"count": 1})
+        telemetry.execute("mail.sent", {"count": 1})
+
+    (line,) = caplog.messages
+    assert "not exported: shop.order.plcaed." in line
 
 
 @pytest.mark.medium
@@ -111,18 +121,18 @@ def test_missing_project_catalog_does_not_prevent_startup(project, caplog):
 
 
 @pytest.mark.medium
-def test_explicit_catalogs_exclude_all_others(project, caplog):
+def test_explicit_catalogs_exclude_all_others(caplog):
     assert set(exported_event_names(catalogs=SHOP)) == {"shop.order.placed"}
     (line,) = [each for each in caplog.messages if "No catalog declares" in each]
     assert "not exported: mail.sent. Declare them" in line  # heliograph.catalog is left out
 
 
 @pytest.mark.medium
-def test_undeclared_event_is_logged_on_first_occurrence(project, caplog):
+def test_undeclared_event_is_logged_on_first_occurrence(caplog):
     telemetry = Telemetry()
     returned = telemetry.event("shop.order.returned")
     # Each scheduled export would also log the names seen so far.
-    with configure("none", telemetry=telemetry, delay=NEVER_S) as bridge:
+    with configure("none", telemetry=telemetry, catalogs=SHOP, delay=NEVER_S) as bridge:
         for number in range(12):
             telemetry.execute(f"mail.sent.{number}", {"count": 1})
         bridge.flush()
@@ -138,9 +148,9 @@ def test_undeclared_event_is_logged_on_first_occurrence(project, caplog):
 
 
 @pytest.mark.medium
-def test_dynamic_event_names_are_tracked_up_to_a_limit(project, caplog):
+def test_dynamic_event_names_are_tracked_up_to_a_limit(caplog):
     telemetry = Telemetry()
-    with configure("none", telemetry=telemetry):
+    with configure("none", telemetry=telemetry, catalogs=SHOP):
         for number in range(1100):
             telemetry.execute(f"mail.sent.{number}", {"count": 1})
         assert not telemetry.event("mail.received").handlers

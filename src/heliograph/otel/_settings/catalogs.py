@@ -333,13 +333,15 @@ class UndeclaredTracker:
         if not self._unreported_events:
             return
         events, self._unreported_events = self._unreported_events, []
-        if not self._discovered:
-            if self._policy != "drop":
-                self._report_omitted_catalogs(events)
+        if self._policy == "drop":  # within a catalog's namespace, a name is probably a typo
+            declared = self._declared_namespaces
+            events = [event for event in events if event.partition(".")[0] in declared]
+        elif not self._discovered:
+            self._report_omitted_catalogs(events)
             events = [event for event in events if self._should_report(event)]
         if events:
             advice = "Declare them, or correct their names."
-            if self._discovered and (not self.exports or record.policy.withholds_all):
+            if self._discovered and record.policy.withholds_all:
                 advice = (
                     "List the catalog that does in pyproject.toml, or set "
                     f"{CATALOGS_ENV_VAR}=FILE.yaml. "
