@@ -177,10 +177,11 @@ def warn_missing_packages() -> None:
     unlogged = [package for package in missing_packages() if package not in _findings.logged]
     if unlogged:
         _findings.logged.update(unlogged)
-        # Naming the SDK keeps pip from changing the version of the API without it.
+        # Without the SDK in the command, pip could change the version of the API alone.
         _log.warning(
-            "The application uses libraries whose telemetry is not exported. To export it: "
-            "pip install %s opentelemetry-sdk",
+            "The application uses libraries whose telemetry is not exported. Either list them in "
+            "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS, or run this command, which names the installed "
+            "SDK to keep its version compatible: pip install %s opentelemetry-sdk",
             " ".join(unlogged),
         )
     needed = {package.removeprefix(_PACKAGE_PREFIX) for package in _findings.logged}
