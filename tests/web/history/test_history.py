@@ -58,6 +58,18 @@ def test_spans_from_two_workers_form_one_trace(history: History) -> None:
     assert history.trace("t2") is None
 
 
+def test_span_that_an_exporter_resends_is_counted_once(history: History) -> None:
+    sender = build_worker()
+    sender.is_local = False
+    failed = ("t1", build_span("a", name="order", status="error"))
+
+    history.write([failed], [], sender)
+    history.write([failed, ("t1", build_span("b", "a"))], [], sender)
+
+    (listed,) = history.latest(0, LIMITS)["traces"]
+    assert (listed["errors"], listed["count"]) == (1, 2)
+
+
 @pytest.mark.medium
 def test_history_queries_create_no_spans(history: History, monkeypatch: pytest.MonkeyPatch) -> None:
     """Such spans would be written too, which would create more of them."""

@@ -45,6 +45,8 @@ _NO_FILTER: Final[Mapping[str, str]] = {}
 _PAGE_SIZE_BYTES: Final = 4096
 _MIN_PAGES: Final = 256
 _MAX_SERIES_PER_METRIC: Final = 100
+_MAX_RECEIVED_SPANS: Final = 20_000
+"""How many received spans are remembered at least, in case their exporter retries them."""
 # A shorter prefix of a trace ID would often match an order number by chance.
 _MIN_ID_PREFIX_LENGTH: Final = 8
 _WORKER_COLUMNS: Final = ("id", "name", "since", "seen", "ended", "taken", "dropped")
@@ -81,6 +83,8 @@ class History:
         self._routes = MountedRoutes()
         self._file = file
         self._has_reported_invalid_item = False
+        self._received: set[tuple[str, str]] = set()
+        self._received_earlier: set[tuple[str, str]] = set()
         self._secrets = secrets or Secrets()
         self.slow = slow
         self.pages = max(_MIN_PAGES, size // _PAGE_SIZE_BYTES)
@@ -117,7 +121,7 @@ class History:
         """Redact and store a batch of data in the format of `_panels.display_data`.
 
         An item that can't be stored, such as one with an out-of-range timestamp, is skipped and
-        added to the worker's `dropped` count.
+        added to the worker's `dropped` count. A span that another process resends is ignored.
 
         Args:
             spans: Pairs of a trace ID and a span.
@@ -128,11 +132,23 @@ class History:
         Raises:
             sqlite3.Error: The write failed and was rolled back.
         """
+        received = {}
+        if not worker.is_local:
+            received = {(trace_id, span["id"]): span for trace_id, span in spans}
+            spans = [
+                (key[0], span)
+                for key, span in received.items()
+                if key not in self._received and key not in self._received_earlier
+            ]
         batch = Batch(list(spans), list(logs), list(numbers))
         if dropped := self._write_valid_items(batch, worker):
             worker.taken = max(0, worker.taken - dropped)
             worker.dropped += dropped
             self._write_batch(Batch([], [], []), worker)
+        self._received.update(received)
+        if len(self._received) >= _MAX_RECEIVED_SPANS:
+            self._received_earlier = self._received
+            self._received = set()
 
     def _write_valid_items(self, batch: Batch, worker: Worker) -> int:
         """Write a batch, bisecting it to skip invalid items. Return how many were skipped."""
