@@ -7,6 +7,9 @@ value of a new series, and a series that restarts from zero only counts if its v
 The zero is stamped just after the previous export. An earlier one would be out of order, and a
 later one would make `irate`, and VictoriaMetrics's `rate`, spike. A total that has already been
 exported must never get one, because it would be counted twice. If in doubt, there is no zero.
+
+Deltas and observed totals get none. Without a shared directory, neither does a series whose
+optional measurement first appears an export later than its event, because it starts with its row.
 """
 
 from __future__ import annotations
