@@ -79,6 +79,7 @@ class Limits:
             redact a secret that would be unrecognizable afterward.
         decode: Returns the text to show for some bytes, or None to show them in hexadecimal.
         rewrite_message: Rewrites the message of an exception.
+        rewrite_record: Returns what to convert instead of a sequence with named fields.
     """
 
     depth: int = 6
@@ -88,6 +89,7 @@ class Limits:
     before_truncation: Callable[[str], str] | None = None
     decode: Callable[[bytes], str | None] | None = None
     rewrite_message: Callable[[str], str] = str
+    rewrite_record: Callable[[Any], object] | None = None
 
 
 WIDE: Final = Limits()
@@ -290,6 +292,9 @@ class _Converter:
         if isinstance(value, (set, frozenset)):
             return self.container(value, self.unordered)
         if isinstance(value, (Sequence, AbstractSet)) or _is_array(value):
+            rewrite = self.limits.rewrite_record
+            if rewrite and hasattr(value, "_fields") and (record := rewrite(value)) is not value:
+                return self.visit(record)
             return self.container(value, self.sequence)
         return self.text(str(value) if type(value).__repr__ is _DEFAULT_REPR else repr(value))
 

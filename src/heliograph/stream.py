@@ -152,7 +152,9 @@ def _redact(
         simplified = redactor.simplify(value)
         if value is not None and key not in declared and is_secret_field(str(key), value):
             redacted[key] = REDACTED
-        elif (masked := redactor.value(simplified)) != simplified:
+            continue
+        masked = redactor.value(simplified)
+        if masked != simplified or not redactor.is_safe_to_print(value):
             redacted[key] = masked
     return redacted
 

@@ -3,11 +3,14 @@
 
 import io
 import logging
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from contextlib import closing, suppress
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
+from types import MappingProxyType
+from typing import NamedTuple
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -47,6 +50,16 @@ class Customer:
     town: str
 
 
+class Login(NamedTuple):
+    user: str
+    password: str
+
+
+class Contact(NamedTuple):
+    town: str
+    email: str
+
+
 @pytest.fixture(params=["Console", "JsonLines", "LogLine"])
 def read_output(request, telemetry, tmp_path):
     """Attach a handler, and return a function that returns what it has written."""
@@ -84,8 +97,13 @@ def read_output(request, telemetry, tmp_path):
         {"customer": Customer(EMAIL, "control")},
         {"body": f"pwd={SECRET}".encode(), "user": "control"},
         {Key.PASSWORD: SECRET, "user": "control"},
+        {"login": Login("control", SECRET)},
+        {"contacts": [Contact("control", EMAIL)]},
+        {"database": urlsplit(URL)},
+        {"databases": [urlsplit(URL)]},
+        {"body": f'{{"note": "pwd={SECRET}", "note": "control"}}'},
     ],
-    ids=range(11),
+    ids=range(16),
 )
 @pytest.mark.parametrize("is_bound", [False, True])
 def test_undeclared_values_are_redacted(fields, is_bound, telemetry, read_output):
@@ -190,3 +208,34 @@ def test_bound_secrets_are_masked_in_the_applications_log_lines():
         "options": {"pwd": "***"},
         "customer": customer,
     }
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        Login("control", SECRET),
+        urlsplit(URL),
+        frozendict(user="control", password=SECRET),
+        MappingProxyType({"user": "control", "password": SECRET}),
+        frozenset({URL}),
+        deque([URL]),
+        ["control"] * 100 + [{"password": SECRET}],
+        {"control": [[[[[[[{"password": SECRET}]]]]]]]},
+    ],
+    ids=range(8),
+)
+def test_bound_container_shows_no_secret_in_a_log_line(value):
+    with heliograph.bind(settings=value):
+        line = repr(add_context(None, "info", {}))
+
+    assert "control" in line
+    assert SECRET not in line
+
+
+def test_secret_that_is_added_to_a_bound_container_is_masked_in_later_log_lines():
+    settings = {"user": "control"}
+    with heliograph.bind(settings=settings):
+        add_context(None, "info", {})
+        settings["password"] = SECRET
+
+        assert add_context(None, "info", {})["settings"] == {"user": "control", "password": "***"}

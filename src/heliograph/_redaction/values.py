@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple
 
 from heliograph._plain import WIDE, Limits, Plain, plain
 from heliograph._redaction import text_patterns as patterns
-from heliograph._redaction.url_redaction import REDACTED, is_secret
+from heliograph._redaction.url_redaction import REDACTED, is_secret, url_of
 from heliograph._util.lazy_patterns import lazy_pattern
 
 MAX_CACHED_TEXT_LENGTH: Final = 1024
@@ -117,8 +117,29 @@ class ValueRedactor(NamedTuple):
 
     def simplify(self, value: object, *, messages: bool = True) -> Plain:
         """Convert a value like `plain`, but so that `value` can still recognize its secrets."""
-        limits = Limits(text=WIDE.text + SCAN_MARGIN, decode=self._reveal)
+        limits = Limits(
+            text=WIDE.text + SCAN_MARGIN, decode=self._reveal, rewrite_record=self.label_record
+        )
         return plain(value, limits, messages=messages)
+
+    def label_record(self, record: Any) -> object:
+        """Return a named tuple as its URL, or as a mapping if it has a private field.
+
+        As an array, it would lose the names by which its private items are recognized.
+        """
+        with suppress(Exception):  # an item's `repr` can raise anything
+            if (url := url_of(record)) is not record:
+                return url
+        fields = dict(zip(record._fields, record, strict=False))
+        return fields if any(map(self.hides, fields, fields.values(), strict=True)) else record
+
+    def is_safe_to_print(self, value: object) -> bool:
+        """Return whether a value's `repr` needs no redaction, even beyond `simplify`'s limits."""
+        try:
+            text = repr(value)
+        except Exception:  # noqa: BLE001 - an item's `repr` can raise anything
+            return False
+        return self.text(text) == text
 
     def _reveal(self, data: bytes) -> str | None:
         return None if self.decode(data) is None else data.decode(errors="replace")
@@ -145,7 +166,7 @@ def _redact_text(redactor: ValueRedactor, text: str) -> str:
         return text  # most text has no secret, so its structure doesn't matter
     if text.lstrip().startswith(("{", "[")):
         with suppress(ValueError, RecursionError):
-            parsed = json.loads(text)
+            parsed = json.loads(text, object_pairs_hook=_reject_repeated_keys)
             masked = redactor.value(parsed)
             return text if masked == parsed else json.dumps(masked, ensure_ascii=text.isascii())
     parts: list[str] = []
@@ -155,6 +176,14 @@ def _redact_text(redactor: ValueRedactor, text: str) -> str:
         parts.append(_apply_patterns(redactor, code[0], "python" if code["indent"] else "sql"))
         consumed = code.end()
     return "".join(parts) + _apply_patterns(redactor, text[consumed:]) if parts else redacted
+
+
+def _reject_repeated_keys(items: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object, unless that would drop a value, which may hold the secret."""
+    parsed = dict(items)
+    if len(parsed) < len(items):
+        raise ValueError("repeated key")
+    return parsed
 
 
 # Queries, hosts and paths repeat.

@@ -22,7 +22,7 @@ from heliograph._core.declared_catalogs import bridges
 from heliograph._core.policy import Policy, record
 from heliograph._core.values import EMPTY, Error, Ok
 from heliograph._redaction.url_redaction import HTTP_ROUTE, REDACTED, URL_ATTRIBUTES, redacted_urls
-from heliograph._redaction.values import mask_keys
+from heliograph._redaction.values import ValueRedactor, mask_keys
 from heliograph.catalog._mapping.exported import sensitive_keys
 from heliograph.catalog._model import Document, FieldSpec
 from heliograph.catalog._redaction.export_redaction import Redactor, observations
@@ -30,7 +30,7 @@ from heliograph.catalog._redaction.export_redaction import Redactor, observation
 _Fields: TypeAlias = Mapping[str, Any]
 
 _URL_AND_ROUTE_ATTRIBUTES: Final = URL_ATTRIBUTES | {HTTP_ROUTE}
-_TEXT_AND_CONTAINER_TYPES: Final = (str, bytes, dict, list, tuple, set)
+_CONTAINER_TYPES: Final = (bytes, Mapping, MutableSequence, tuple, set, frozenset)
 
 
 class BoundRules:
@@ -132,7 +132,7 @@ class BoundRules:
         if names := (self.unexported if exported else self._sensitive).union(keys):
             for name, value in fields.items():
                 if issubclass(type(value), (Mapping, MutableSequence, tuple, Ok, Error)):
-                    simplified = self.redactor.values.simplify(value, messages=messages)
+                    simplified = ValueRedactor(names).simplify(value, messages=messages)
                     if (masked := mask_keys(simplified, names)) != simplified:
                         fields = {**fields, name: masked}
         return fields
@@ -149,7 +149,9 @@ class BoundRules:
                 name: self._redact_field(name, visible[name]) if name in visible else REDACTED
                 for name in fields
             }
-            self._last_masked = (fields, masked)
+            # A container may have other contents by the next line.
+            if not any(issubclass(type(value), _CONTAINER_TYPES) for value in fields.values()):
+                self._last_masked = (fields, masked)
             observations.report()
         return masked
 
@@ -159,11 +161,15 @@ class BoundRules:
             return value
         if self.redactor.masks(name, value):
             return REDACTED
-        if not issubclass(type(value), _TEXT_AND_CONTAINER_TYPES):
+        if type(value) is str:
+            redacted = self.redactor.message(value)
+            return value if redacted == value else redacted
+        if not issubclass(type(value), (str, *_CONTAINER_TYPES)):
             return value
-        simplified = value if type(value) is str else self.redactor.values.simplify(value)
+        simplified = self.redactor.values.simplify(value)
         redacted = self.redactor.message(simplified)
-        return value if redacted == simplified else redacted
+        is_clean = redacted == simplified and self.redactor.values.is_safe_to_print(value)
+        return value if is_clean else redacted
 
     def url_fields(self, names: Iterable[str]) -> list[tuple[str, str]]:
         """Return the name and attribute of each bound field that holds a URL or a route."""

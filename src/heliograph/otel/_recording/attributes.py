@@ -418,6 +418,7 @@ def _serialize(value: object, limits: AttributeLimits) -> tuple[str, bool]:
         items=limits.items,
         decode=redactor.values.decode,
         rewrite_message=redactor.message,
+        rewrite_record=redactor.values.label_record,
     )
     simplified = plain(value, bounds, messages=limits.messages)
     if isinstance(simplified, str):
