@@ -522,10 +522,9 @@ def pass_through(function: Any) -> Any:
     [
         pass_through(pass_through(generator)),
         pass_through(async_generator),
-        contextlib.contextmanager(generator),
-        contextlib.asynccontextmanager(async_generator),
+        pass_through(contextlib.contextmanager(generator)),
     ],
-    ids=["generator", "async generator", "contextmanager", "asynccontextmanager"],
+    ids=["generator", "async generator", "wrapped contextmanager"],
 )
 def test_decorator_warns_once_if_another_decorator_defers_the_body(
     decorator: Decorator, caplog: pytest.LogCaptureFixture, function: Any
@@ -536,6 +535,29 @@ def test_decorator_warns_once_if_another_decorator_defers_the_body(
 
     (message,) = caplog.messages
     assert "directly above" in message
+
+
+def test_span_above_contextmanager_covers_the_block(decorator, seen, caplog):
+    with pytest.raises(LookupError), decorator(contextlib.contextmanager(generator))(7) as value:
+        raise LookupError(value)
+
+    assert suffixes(seen) == ["start", "exception"]
+    assert seen[1][1]["reason"].args == (7,)
+    assert caplog.messages == []
+
+
+def test_span_above_asynccontextmanager_covers_the_block(decorator, seen):
+    @decorator
+    @contextlib.asynccontextmanager
+    async def connect():
+        yield
+
+    async def main():
+        async with connect():
+            return suffixes(seen)
+
+    assert asyncio.run(main()) == ["start"]
+    assert suffixes(seen) == ["start", "stop"]
 
 
 def test_decorator_warns_if_another_decorator_returns_a_task(
@@ -597,10 +619,11 @@ class TestWrapperThatReturnsACoroutine:
 
         assert suffixes(seen) == ["start", "exception"]
 
-    def test_coroutine_that_is_closed_unstarted_ends_its_span(self, decorator, seen):
+    def test_coroutine_that_is_closed_unstarted_cancels_its_span(self, decorator, seen):
         decorator(pass_through(coroutine))(1).close()
 
-        assert suffixes(seen) == ["start", "stop"]
+        assert suffixes(seen) == ["start", "exception"]
+        assert seen[1][1]["kind"] == "cancelled"
 
     def test_coroutine_that_is_closed_in_another_context_ends_its_span(self, telemetry, seen):
         variable = ContextVar("variable")

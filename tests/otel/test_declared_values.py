@@ -351,3 +351,36 @@ def test_exception_fields_with_other_values_are_reported(collector, caplog):
     assert "`depot_reason: {type: string, key: reason," in caplog.text
     assert "metadata.cause: expected exception, got str" in caplog.text
     assert "hunter2" not in caplog.text
+
+
+class Account(NamedTuple):
+    town: str
+    holder: str
+
+
+class Position(NamedTuple):
+    x: int
+    y: int
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("is_standalone", [False, True])
+def test_nested_named_tuples_lose_sensitive_fields_and_url_passwords(application, is_standalone):
+    holder = "  holder: {type: string, brief: A name, sensitivity: sensitive}\n"
+    catalog = DEPOT.replace("fields:\n", f"fields:\n{holder}")
+    settings = [Account("Leeds", "Ida"), urlsplit(BROKER), Position(1, 2)]
+    if is_standalone:
+        module = import_standalone(catalog)
+        module.use_providers(*application.providers().values())
+        with module.SEND(settings=settings):
+            pass
+        forget_catalogs()
+    else:
+        with (
+            otel.instrument(Catalog([load_text(catalog)]), **application.providers()),
+            heliograph.span("depot.send", {"settings": settings}),
+        ):
+            pass
+
+    exported = json.loads(last_span(application).attributes["depot.settings"])
+    assert exported == [{"town": "Leeds", "holder": "***"}, REDACTED_BROKER, [1, 2]]

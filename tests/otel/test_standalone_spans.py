@@ -11,7 +11,7 @@ import copy
 import inspect
 import pickle
 import sys
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from contextvars import Context
 from dataclasses import dataclass
 from datetime import UTC, datetime
@@ -387,6 +387,18 @@ def test_decorator_above_a_wrapper_covers_the_coroutine(backend: Backend) -> Non
 
     with pytest.raises(OSError, match="closed"):
         asyncio.run(start())
+
+    backend.assert_recorded(Outcome({}, failed=True))
+
+
+def test_decorator_above_contextmanager_covers_the_block(backend: Backend) -> None:
+    @backend.ship
+    @contextmanager
+    def connect() -> Any:
+        yield
+
+    with pytest.raises(OSError, match="closed"), connect():
+        raise OSError("closed")
 
     backend.assert_recorded(Outcome({}, failed=True))
 

@@ -119,7 +119,10 @@ class _PendingCoroutine:
         if not self._has_started:
             self._coroutine.close()
             self._variables.enter()
-            self._span.close()
+            # The work has not succeeded, because it has never run.
+            asyncio = sys.modules.get("asyncio")
+            kind = getattr(asyncio, "CancelledError", RuntimeError)
+            self._span.__exit__(kind, kind("the coroutine never started"), None)
             self._variables.leave()
 
 

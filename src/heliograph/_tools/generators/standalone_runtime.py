@@ -14,7 +14,7 @@ compares the results.
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from enum import Enum
 from functools import lru_cache, partial, wraps
@@ -23,7 +23,7 @@ from itertools import count
 from os import environ
 from sys import modules
 from time import monotonic_ns, time_ns
-from types import UnionType
+from types import FunctionType, UnionType
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 if TYPE_CHECKING:
@@ -366,6 +366,11 @@ def _decorate(function: Any, span: Span) -> Any:
     """Wrap a function, coroutine function or generator, so that each call is a span."""
     if type(function) in {staticmethod, classmethod}:
         return function.__class__(_decorate(function.__func__, span))
+    managers: tuple[Any, ...] = (contextmanager, asynccontextmanager)
+    for manager in managers:  # their result returns before the generator starts
+        if type(function) is FunctionType and function.__code__ is manager(id).__code__:
+            generator = _decorate(vars(function)["__wrapped__"], span)
+            return wraps(function)(manager(generator))
 
     def run(*args: Any, **kwargs: Any) -> Any:
         with span():
@@ -1141,7 +1146,8 @@ def _convert(value: Any, field_type: str, hidden: Sequence[str], urls: UrlRules)
         return float(value)
     if issubclass(type(value), (Mapping, list, tuple, bool)):
         dumps = import_module("json").dumps
-        value = dumps(_to_json_value(value, hidden), sort_keys=True, ensure_ascii=False)
+        value = _to_json_value(value, hidden, urls)
+        value = dumps(value, sort_keys=True, ensure_ascii=False)
     return urls.redact_text(_to_text(value))
 
 
@@ -1149,16 +1155,20 @@ def _unwrap(value: Any) -> Any:
     return value.value if isinstance(value, Enum) else value
 
 
-def _to_json_value(value: Any, hidden: Sequence[str]) -> Any:
+def _to_json_value(value: Any, hidden: Sequence[str], urls: UrlRules) -> Any:
     """Return a value that JSON can represent, with keys that can be sorted."""
-    value = _unwrap(value)
+    convert = partial(_to_json_value, hidden=hidden, urls=urls)
+    value = urls.url_of(_unwrap(value))
+    names = getattr(value, "_fields", ()) if issubclass(type(value), tuple) else ()
+    if any(name in hidden for name in names):
+        value = dict(zip(names, value, strict=False))
     if issubclass(type(value), Mapping):
         return {
-            _to_text(key): "***" if key in hidden else _to_json_value(item, hidden)
+            _to_text(key): "***" if key in hidden else convert(item)
             for key, item in value.items()
         }
     if issubclass(type(value), (list, tuple)):
-        return [_to_json_value(item, hidden) for item in value]
+        return [convert(item) for item in value]
     if value is None or issubclass(type(value), (str, int, float)):
         return value
     return _to_text(value)
