@@ -9,8 +9,15 @@ from types import ModuleType
 import pytest
 
 import heliograph
+from heliograph import otel
 from heliograph._core import declared_catalogs
+from heliograph.catalog import Catalog, load_text
 from heliograph.testing import capture
+from tests.support.sdk_logs import (
+    InMemoryLogRecordExporter,
+    LoggerProvider,
+    SimpleLogRecordProcessor,
+)
 from tests.support.standalone import import_standalone
 
 PAGE = """
@@ -74,3 +81,27 @@ def test_another_packages_base_exception_fails_the_span(render, name):
         raise error_class
 
     assert events.names == ["page.render.start", "page.render.exception"]
+
+
+@pytest.mark.security
+@pytest.mark.usefixtures("script_hosts")
+@pytest.mark.parametrize("is_grouped", [False, True])
+def test_failure_during_a_rerun_does_not_export_the_users_input(is_grouped):
+    logs = InMemoryLogRecordExporter()
+    provider = LoggerProvider(shutdown_on_exit=False)
+    provider.add_log_record_processor(SimpleLogRecordProcessor(logs))
+    rerun = RerunException('RerunData(widget_states=widgets {\n  string_value: "hunter2"\n})')
+    error = BaseExceptionGroup("control", [rerun]) if is_grouped else OSError("control")
+    error.__context__ = None if is_grouped else rerun
+
+    with (
+        otel.instrument(Catalog([load_text(PAGE)]), logger_provider=provider, signals=["logs"]),
+        pytest.raises(type(error)),
+        heliograph.span("page.render"),
+    ):
+        raise error
+
+    (exported,) = logs.get_finished_logs()
+    assert "RerunException" in exported.to_json()
+    assert "control" in exported.to_json()
+    assert "hunter2" not in exported.to_json()

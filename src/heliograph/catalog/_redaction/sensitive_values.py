@@ -25,6 +25,7 @@ from heliograph._core.context import bound
 from heliograph._core.policy import record
 from heliograph._core.spans import sensitive_values_of_open_spans
 from heliograph._plain import STRINGIFIED_TYPES
+from heliograph._util.libraries import is_script_exit
 from heliograph.catalog._redaction.bound_redaction import shared_redactor
 from heliograph.catalog._redaction.lazy_values import INERT_TYPES, is_reading, read_guarded
 from heliograph.catalog._redaction.value_masks import (
@@ -106,6 +107,8 @@ def sensitive_texts(*exceptions: object) -> Sequence[str]:
             if type(value) in _CONTAINER_TYPES or issubclass(type(value), _SCALAR_TYPES)
         ]
     values += _sensitive_bound_values()
+    if "streamlit" in sys.modules:  # a rerun's message quotes what the user has entered
+        values += map(str, filter(is_script_exit, _chain_of([*exceptions, sys.exception()])))
     if not (values or _remembered) or not (chain := _chain_of([*exceptions, sys.exception()])):
         return ()
     masks = _read_masks(values, chain)
@@ -119,7 +122,8 @@ def sensitive_texts_in(logged: logging.LogRecord, raised: object = None) -> Sequ
     An exception from a future or from `asyncio.gather` is often logged without `exc_info`.
     """
     # Most records need no search.
-    if not (_remembered or sensitive_values_of_open_spans() or _sensitive_bound_values()):
+    has_values = _remembered or sensitive_values_of_open_spans() or _sensitive_bound_values()
+    if not (has_values or "streamlit" in sys.modules):
         return ()
     exceptions = [*find_exceptions([raised, *vars(logged).values()])]
     return sensitive_texts(*exceptions) if exceptions or sys.exception() is not None else ()
