@@ -85,7 +85,7 @@ class TestLineFormat:
     @pytest.mark.parametrize(
         ("measurements", "metadata", "expected"),
         [
-            ({"duration": 7_204_000}, {}, "duration=7.20 ms"),
+            ({"duration": 250}, {}, "duration=250"),  # only a span's is known to be in nanoseconds
             ({"duration": 1.5}, {}, "duration=1.5"),
             ({"duration": True}, {}, "duration=true"),
             ({"monotonic_time": 1, "system_time": 1, "n": 2}, {}, "n=2"),
@@ -410,7 +410,7 @@ class TestOutput:
     def test_unencodable_characters_are_escaped(self) -> None:
         raw = io.BytesIO()
         output = io.TextIOWrapper(raw, encoding="ascii", write_through=True)
-        Console(output)("a.b", {"duration": 1500}, {"name": "größe"})
+        Console(output)("a.b.stop", {"duration": 1500}, {"name": "größe"})
         assert raw.getvalue().endswith(b"duration=1.50 \\xb5s  name=gr\\xf6\\xdfe\n")
 
     @pytest.mark.medium

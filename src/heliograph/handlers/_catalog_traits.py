@@ -31,7 +31,7 @@ _Name: TypeAlias = str | os.PathLike[str]
 CatalogLike: TypeAlias = Union[Catalog, Document, _Name, Iterable[_Name]]  # noqa: UP007 - see above
 """A catalog, or the arguments of `heliograph.catalog.load`: one or more names or paths."""
 
-_DEFAULT_UNITS: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})
+_SPAN_UNITS: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +46,7 @@ class Traits:
     hidden_metadata: frozenset[str] = frozenset()
     messages: bool = True
     """Whether exception messages may be shown, rather than just the exception's class."""
-    units: Mapping[str, str] = field(default_factory=lambda: _DEFAULT_UNITS)
+    units: Mapping[str, str] = field(default_factory=dict)
     """The unit of each measurement, except the two timestamps."""
     declared_keys: DeclaredKeys | None = None
     """The only keys whose values may be shown, or None if any key's value may be."""
@@ -68,8 +68,8 @@ class PreparedEvent(NamedTuple):
 _UNDECLARED: Final = Traits(None, "point")
 _UNDECLARED_SPAN_EVENTS: Final = {
     "start": Traits(None, "start"),
-    "stop": Traits(None, "stop"),
-    "exception": Traits("error", "exception"),
+    "stop": Traits(None, "stop", units=_SPAN_UNITS),
+    "exception": Traits("error", "exception", units=_SPAN_UNITS),
 }
 # A failing handler's event may be sensitive, even if heliograph's own catalog is not loaded.
 _HANDLER_FAILURE_TRAITS: Final = Traits("error", "point", hidden_metadata=FAILURE_PAYLOAD_KEYS)
