@@ -8,6 +8,9 @@
 *   A node that was removed resets to a single-node cluster, as in Erlang Partisan. It ignores
     gossip from nodes that only know it as removed, because it would otherwise count them as
     members while they don't count it.
+*   That single-node cluster keeps the tombstones of the node's own former tokens. A member that
+    missed the departure sees them when it reconnects, and removes the node instead of merging its
+    new token. A restarted node has no such tombstones, so it is merged.
 *   An Erlang node may connect to a node that has left and gossip the state it receives, which
     would make that node a member again. For a while after leaving, a node therefore sends Erlang
     nodes a state that excludes itself.
@@ -144,6 +147,13 @@ class Mesh(BaseCore):
         peer = self.peers.get(name)
         return peer is not None and peer.connected and not peer.is_joining and self.is_member(name)
 
+    def is_connecting_back(self) -> bool:
+        """Also return True for a new node that has this node's state, but has yet to gossip."""
+        return super().is_connecting_back() or any(
+            connection.phase is Phase.READY and connection.peer not in self.peers
+            for connection in self.connections.values()
+        )
+
     def _can_push_to_all(self) -> bool:
         """Return whether all peers are connected, and none runs Erlang, which needs a tree."""
         return all(self.route(name, UNDEFINED) and self.is_heliograph(name) for name in self.peers)
@@ -255,6 +265,8 @@ class Mesh(BaseCore):
                 return [mismatch, *connection.hangup("protocol_error")]
             self.statistics.malformed += 1
             return connection.hangup("protocol_error")
+        if not peer.is_joining and self._has_left(peer, state.members):
+            return self._leave(name, now)
         incarnation = read_actor(state.actor)
         effects = self._close_stale_connections(peer, incarnation, now)
         announcement = self._meet_incarnation(name, incarnation)
@@ -276,6 +288,15 @@ class Mesh(BaseCore):
             elif is_first_of_channel:
                 effects += self._resend(name, channel, now)
         return effects
+
+    def _has_left(self, peer: Peer, peer_members: OrSet) -> bool:
+        """Return whether a member has revoked its known tokens, and has not rejoined since."""
+        return not peer_members.tokens(self.spec) and all(
+            peer_members.tokens(spec).get(token) is False
+            for spec in self.members.named(peer.name)
+            for token, is_active in self.members.tokens(spec).items()
+            if is_active
+        )
 
     def _close_stale_connections(self, peer: Peer, run: int | None, now: int) -> list[Effect]:
         """Close connections in both directions with a previous incarnation of a peer."""
@@ -522,7 +543,7 @@ class Mesh(BaseCore):
         for peer in list(self.peers.values()):
             effects += self._remove_peer(peer, now, remains=True)
         effects += self.hang_up(list(self.connections.values()), "leave", now)
-        self.members = self._with_self(EMPTY_SET)
+        self.members = self._with_self(OrSet({self.spec: left.tokens(self.spec)}))
         self._state_term = None
         return [*effects, Persist(self.state()), LeftCluster(removed)]
 
