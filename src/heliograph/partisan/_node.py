@@ -655,8 +655,9 @@ class Node:
         The message goes directly to every member of a fully connected mesh, and otherwise along the
         Plumtree tree. A node that misses it requests it from a neighbor. This method returns once
         the message is queued for the next hops. Slow neighbors apply backpressure for up to one
-        second. Right after startup, the method first waits for discovery to find a peer or to
-        finish its first poll.
+        second, and then fetch the message later; a shutdown waits `Limits.shutdown_timeout` for
+        that. Right after startup, the method first waits for discovery to find a peer or to finish
+        its first poll.
 
         Args:
             name: The topic. This node doesn't have to subscribe to it.

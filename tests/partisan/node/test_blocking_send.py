@@ -104,6 +104,18 @@ def test_broadcast_returns_while_the_event_loop_is_busy_and_survives_an_exit(rec
     assert receive(news, 601) == [["original"], *range(600)]
 
 
+@pytest.mark.medium
+def test_burst_of_broadcasts_is_not_postponed_past_a_flush(receiver):
+    news = receiver.subscribe("news")
+    with connected_sender(receiver, limits=PATIENT) as sender:
+        for number in range(1_000):
+            sender.broadcast("news", (number, bytes(1_000)))
+        sender.flush()
+
+        # A broadcast that finds the send buffer full is only announced, and arrives out of order.
+        assert [number for number, _ in receive(news, 1_000)] == list(range(1_000))
+
+
 def count_buffered_bytes(node):
     links = node.node._driver.connections.links.values()
     return node.run(lambda: sum(link.count_pending_bytes() for link in links))

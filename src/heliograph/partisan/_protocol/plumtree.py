@@ -213,13 +213,14 @@ class _PendingGraft(NamedTuple):
 class _Announcement:
     """An `IHave` message and the peers that have not responded to it."""
 
-    __slots__ = ("channel", "message", "peers", "sent")
+    __slots__ = ("channel", "is_postponed", "message", "peers", "sent")
 
     def __init__(self, message: IHave, peers: list[Atom], channel: Atom) -> None:
         self.message = message
         self.peers = peers
         self.channel = channel
         self.sent = 0  # the first `sent` peers have been sent the announcement
+        self.is_postponed = False  # whether it replaces a push to a congested peer
 
     def add(self, peers: list[Atom]) -> None:
         self.peers.extend([peer for peer in peers if peer not in self.peers])
@@ -426,6 +427,13 @@ class Plumtree:
         """Return whether a peer has yet to answer an announcement."""
         return any(peer in announcement.peers for announcement in self._announced.values())
 
+    def count_postponed(self) -> int:
+        """Count this node's own broadcasts that a congested neighbor has yet to fetch."""
+        return sum(
+            announcement.is_postponed and announcement.message.root == self.name
+            for announcement in self._announced.values()
+        )
+
     def offer(self, peer: Atom, ids: list[tuple[Atom, Term]], now: int) -> list[TreeEffect]:
         """Announce pairs of handler name and ID to a neighbor, ahead of any queued ones."""
         if not ids or len(self._exchanges.get(peer, ())) > _MAX_QUEUED_OFFERS:
@@ -438,6 +446,8 @@ class Plumtree:
         effects: list[TreeEffect] = []
         key = (message.module, key_of(message.id))
         self._announce(key, message.id, message.round, message.root, [peer], channel, now, effects)
+        if key in self._announced:  # unless the limit has evicted it
+            self._announced[key].is_postponed = True
         return [effect for effect in effects if isinstance(effect, Wake)]
 
     def record_unsent_announcement(self, peer: Atom, channel: Atom) -> None:

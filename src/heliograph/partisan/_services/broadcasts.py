@@ -28,7 +28,7 @@ from heliograph.partisan._protocol.topics import Listener, Snapshot
 from heliograph.partisan._services.guarded_handler import GuardedHandler
 from heliograph.partisan._services.trace_context import carrier_of, context_pairs
 from heliograph.partisan._transport.framing import encode_checked
-from heliograph.partisan.errors import DecodeError, NameTakenError
+from heliograph.partisan.errors import DecodeError, NameTakenError, NodeClosedError
 from heliograph.partisan.events import BROADCAST_SEND
 from heliograph.partisan.wire import Atom, Term, decode, encode
 from heliograph.partisan.wire._messages import UNDEFINED
@@ -325,6 +325,8 @@ class Broadcasts(Listener):
                     link = self._congested_link(runtime, channel)
             if link is not None:
                 self._stalled_links.add(link)
+        if runtime.scheduler.stopping:  # the connections are closing
+            raise NodeClosedError(f"{self.name} is stopping and cannot broadcast")
         runtime.dispatch(broadcast)
         self._published_count += 1
         if self._published_count % BROADCASTS_PER_CHECKPOINT == 0:

@@ -30,7 +30,7 @@ _MIN_STEP_SHARE: Final = 0.1
 """The share of `Limits.shutdown_timeout` that a step gets even after the deadline, so that healthy
 peers still receive their messages when a dead peer or a stuck call has used up the time."""
 _CATCH_UP_INTERVAL_S: Final = 0.05
-"""How often a departing node repeats its announcements to a peer that has just restarted."""
+"""How often a departing node repeats its announcements to a peer that is catching up."""
 _WRITE_CHECK_INTERVAL_S: Final = 0.005
 _log: Final = logging.getLogger("heliograph.partisan")
 
@@ -223,14 +223,26 @@ async def _finish_connecting(driver: Driver, seconds: float) -> None:
 
 
 async def _let_peers_catch_up(driver: Driver, deadline: _Deadline) -> None:
-    """Let peers that have just restarted fetch broadcasts, which no other node may have."""
+    """Let restarted or congested peers fetch broadcasts, which no other node may have."""
     # If a backlog congests the link, the peer requests the rest again after half of this timeout.
     graft_timeout_s = driver.core.config.broadcast.graft_timeout / 1e9
     seconds = max(graft_timeout_s, deadline.min_step_s)
-    with anyio.move_on_after(min(seconds, deadline.step_timeout())):
-        while driver.core.trees.is_peer_catching_up(driver.scheduler.now()):
+    resume_deadline = anyio.current_time() + seconds
+    trees = driver.core.trees
+    with anyio.move_on_after(deadline.step_timeout()):
+        while trees.plumtree.count_postponed() or (
+            anyio.current_time() < resume_deadline
+            and trees.is_peer_catching_up(driver.scheduler.now())
+        ):
             driver.dispatch(inputs.Fired(inputs.TimerKey("lazy")))
             await anyio.sleep(_CATCH_UP_INTERVAL_S)
+    if count := trees.plumtree.count_postponed():
+        _log.warning(
+            "%s is shutting down before a slow peer has fetched %d of its broadcasts, which may be"
+            " lost. Raise Limits.shutdown_timeout, or send them with ack=True",
+            driver.setup.name,
+            count,
+        )
 
 
 async def stop(

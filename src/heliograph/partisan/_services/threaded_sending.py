@@ -26,6 +26,9 @@ if TYPE_CHECKING:
 
 _MAX_HEADER_BYTES: Final = 2_048
 """More than the part of an acknowledged message's frame that precedes its destination."""
+_BROADCAST_ENVELOPE_BYTES: Final = 1_024
+"""What a broadcast's frame adds to its payload. Without it, the outbox could overfill a send
+buffer, and the last broadcasts would only be announced."""
 
 type _Write = tuple[Callable[[], object], int]
 """A function for the node's thread, and the size of the message that it writes."""
@@ -78,7 +81,8 @@ class ThreadedSender:
             return False
         encode(topic)  # an invalid name must not get into the cache
         encoded = encode_checked(message, self._messaging.limits.frame)
-        return self._put(partial(self._broadcast, topic, encoded), len(encoded))
+        size = len(encoded) + _BROADCAST_ENVELOPE_BYTES
+        return self._put(partial(self._broadcast, topic, encoded), size)
 
     def _broadcast(self, topic: Atom, encoded: bytes) -> None:
         self._messaging.runtime.dispatch(inputs.Broadcast(topic, decode(encoded)))
