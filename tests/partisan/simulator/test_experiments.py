@@ -138,7 +138,7 @@ def test_xbot_shortens_links_and_keeps_views_full_and_connected() -> None:
     assert [row["cycle"] for row in swapped] == list(range(0, 61, 6))
     assert swapped[0] == plain[0]
     assert 0.45 < plain[-1]["link_length"] < 0.6  # two random points are 0.52 apart
-    assert swapped[-1]["link_length"] < 0.6 * plain[-1]["link_length"]
+    assert swapped[-1]["link_length"] < 0.7 * plain[-1]["link_length"]
     for row in swapped:
         assert row["components"] == 1
         assert row["full"] > 0.8

@@ -199,6 +199,20 @@ def test_replace_is_rejected_until_the_new_link_is_measured() -> None:
     assert len(neighbor) == 1  # the nodes are already neighbors
 
 
+@pytest.mark.parametrize("kind", [Replace, Switch])
+def test_unbiased_neighbor_is_not_given_up_for_another_nodes_swap(kind: type) -> None:
+    # n4 would replace the candidate n3 with n2, and n2 the initiator n0 with n4.
+    own, distant, sender = (4, 3, 3) if kind is Replace else (2, 0, 4)
+    distances = {frozenset({own, distant}): 9.0, frozenset({own, 6}): 1.0, frozenset({4, 2}): 2.0}
+    node = xbot_node(own, (distant, 6), distances=distances)
+
+    (reply,) = receive(node, sender, kind(UNDEFINED, *map(node_spec, (2, 0, 3, 4))))
+
+    assert isinstance(reply, on.Send)
+    assert isinstance(reply.message, ReplaceReply | SwitchReply)
+    assert reply.message.flag is False
+
+
 def test_switch_is_rejected_if_the_initiator_is_not_a_neighbor() -> None:
     old = xbot_node(2, (7, 8))
 

@@ -22,8 +22,9 @@ class XBotConfig(Timed):
     candidates: int = 2
     """Number of passive peers considered per attempt, as in the paper and Erlang Partisan."""
     unbiased: int = 1
-    """Number of most distant neighbors that are never replaced, the paper's unbiased neighbors.
-    These links keep paths short and the overlay connected."""
+    """Number of most distant neighbors that a node doesn't agree to replace, the paper's unbiased
+    neighbors. These links keep paths short and the overlay connected. A node can still lose one to
+    an eviction or to overlapping swaps."""
 
 
 @set_module("heliograph.partisan")

@@ -139,7 +139,7 @@ class XBot:
         is_new_link = message.old.name not in {views.spec.name, *views.neighbors}
         if (
             is_new_link
-            and message.candidate.name in views.neighbors
+            and self._is_replaceable(message.candidate)
             and self._is_closer(message.old, message.candidate)
         ):
             switch = Switch(
@@ -168,7 +168,7 @@ class XBot:
         if disconnected is None:
             return []
         effects: list[Effect] = []
-        accepted = message.initiator.name in views.neighbors
+        accepted = self._is_replaceable(message.initiator)
         if accepted:
             effects = [*views.release(message.initiator, now), *views.adopt(disconnected, now)]
         reply = SwitchReply(
@@ -203,6 +203,9 @@ class XBot:
         ]
         measured.sort(key=lambda entry: entry[:2], reverse=True)
         return [spec for _, _, spec in measured[self.config.unbiased :]]
+
+    def _is_replaceable(self, node: NodeSpec) -> bool:
+        return any(spec.name == node.name for spec in self._replaceable_neighbors())
 
     def _measure(self, nodes: list[NodeSpec]) -> list[Effect]:
         """Connect to the nodes whose distance is unknown, to measure it for the next attempt."""
