@@ -2,6 +2,9 @@
 """Erlang terms: an External Term Format (ETF) codec, framing, term order and literal syntax.
 
 `heliograph.partisan` and `heliograph.beam` build on this package, which is protocol-agnostic.
+
+It doesn't use erlang_py, erlpack or erldistpy, because none of them limits the resources that
+untrusted input can consume, and the last two can't represent all of Partisan's terms.
 """
 
 from heliograph.erlang._decode import decode, decode_next

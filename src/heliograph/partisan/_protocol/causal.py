@@ -22,6 +22,9 @@ Only the sender knows what it will resend, so a node vouches for another as litt
 *   For an absent sender, it covers all known messages.
 *   For a sender that is certain to send its own baseline, it covers none.
 *   For any other, it covers those sent before the receiver went down. Later ones are still queued.
+
+A baseline is a causal message to `heliograph_names`, whose payload is `{Sender, Holes}`. An Erlang
+node's restart can't be detected, so it may get one whenever it reconnects.
 """
 
 from __future__ import annotations

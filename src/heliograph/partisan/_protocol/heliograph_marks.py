@@ -19,6 +19,9 @@ The top two bits of the stream field tell the receiver that it may refuse a mess
 sender then retries, and whether it may withhold acknowledgments while an inbox is full. See
 `streams_by_peer`.
 
+A node uses a new stream index for each refusal, and can't reuse one that a receiver may remember,
+so it must be restarted after about 4 million of them.
+
 The incarnation is random on each start, so message numbers stay unique across restarts. Erlang
 nodes count from 0 and never reach numbers this large.
 """

@@ -6,7 +6,8 @@ Commutative Replicated Data Types" (2011), section 3.3.5, in the format of Erlan
 `state_orset`. Adding a node stores a new random token, removing it marks all observed tokens as
 inactive, and a node is a member while it has an active token. A merge takes the union of the
 tokens, with removal winning for each, so it is commutative, associative and idempotent. A node
-that rejoins gets a new token, which no earlier removal covers. Tombstones are never deleted.
+that rejoins gets a new token, which no earlier removal covers. Tombstones are never deleted,
+because a returning node may still carry the old entries.
 
 The wire format is `{state_orset, [{Spec, [{Token, Active}]}]}`, with both lists in Erlang term
 order. Erlang Partisan relies on that order when it merges, so an unsorted list would corrupt its

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Full-mesh membership: every node gossips the member set and connects to all members.
 
+There is no join message: a new node merges the state from the handshake, and gossips the result.
+
 *   The full state is gossiped to all members periodically, after a handshake with a previously
     disconnected node, when a peer's state differs from the local one, and on leaving. Gossip uses
     the `partisan_membership` channel, or the default channel until that is open.

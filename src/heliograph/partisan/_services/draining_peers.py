@@ -4,7 +4,9 @@
 A call that crosses the closing connections gets no response, so its caller can't know whether it
 has started. Callers that keep retrying during the drain would be certain to send some of those.
 
-A notice has the form of a request's cancellation.
+A notice has the form of a request's cancellation: `{refused, 0}` announces the drain, and
+`{refused, 1}` revokes it. A request that arrives anyway gets the reply
+`{{refused, Tag}, shutdown}`.
 """
 
 from __future__ import annotations

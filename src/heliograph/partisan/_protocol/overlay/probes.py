@@ -8,7 +8,7 @@ shuffles.
 *   A node with free active slots and no usable passive peers tries its acquaintances, which are
     nodes that were evicted from the passive view. It tries them in random order, one per free
     slot. This is needed because a mass failure can wipe out both views of a few nodes before they
-    learn of a live peer.
+    learn of a live peer. A larger passive view would instead spread more dead entries.
 *   Lost neighbors are retried periodically, so that the sides of a healed partition reconnect.
 *   A node whose active view is less than half full periodically sends a high-priority request to
     a passive peer. Nodes with a full view rarely do the same, which merges components in which

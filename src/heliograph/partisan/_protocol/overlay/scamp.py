@@ -5,7 +5,8 @@ This implements Ganesh, Kermarrec and Massoulié, "SCAMP: peer-to-peer lightweig
 service for large-scale group communication" (NGC 2001). Version 2 follows the 2003 paper in IEEE
 Transactions on Computers. A subscription takes a random walk, and each node keeps it with a
 probability that decreases with its view size. Views are asymmetric: B can be in A's view without
-A being in B's.
+A being in B's. SCAMP doesn't replace failed nodes, and detects failures more slowly than HyParView,
+because a node doesn't know which peers could confirm a suspicion.
 
 | message                         | receiver's action                                           |
 | ------------------------------- | ----------------------------------------------------------- |

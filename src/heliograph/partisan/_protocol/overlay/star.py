@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Fixed topologies: a client-server star and a static list of nodes."""
+"""Fixed topologies: a client-server star and a static list of nodes.
+
+With `ClientServer`, a node sends its address to a server that it joins, so that the server can
+connect back, and notifies its neighbors when it leaves. Erlang nodes drop both messages.
+"""
 
 from __future__ import annotations
 
