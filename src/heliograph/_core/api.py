@@ -9,8 +9,8 @@ The application attaches handlers to them:
 
     heliograph.attach("audit", "shop.order.placed", write_audit_line)
 
-The design follows Erlang's `:telemetry` 1.x, and docs/core/erlang-telemetry.md lists the
-differences. The `heliograph` package exports these names.
+The design follows Erlang's `:telemetry` 1.x, and docs/core/events.md lists the differences.
+The `heliograph` package exports these names.
 """
 
 from __future__ import annotations
