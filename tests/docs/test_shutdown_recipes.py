@@ -15,7 +15,7 @@ from heliograph.partisan import Limits, UnknownNodeError
 from tests.docs.page_runner import CODE_BLOCK
 from tests.support.cluster import make_node
 from tests.support.ports import free_port
-from tests.support.processes import REPOSITORY, background_process
+from tests.support.processes import EXAMPLES, REPOSITORY, background_process
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time
 from tests.support.waiting import async_wait_until
@@ -53,6 +53,8 @@ def replace_once(pattern, replacement, program):
 
 
 def read_program(name):
+    if (example := EXAMPLES / "cluster" / name).exists():
+        return example.read_text("utf-8")
     pages = [REPOSITORY / "docs/clustering" / page for page in ("membership.md", "quickstart.md")]
     blocks = CODE_BLOCK.findall("".join(page.read_text("utf-8") for page in pages))
     (program,) = [block for _, block in blocks if block.startswith(f"# {name}\n")]
@@ -74,9 +76,11 @@ def adapt_program(name, consumer, address, *, leave, deadline_s):
         program = turn_chat_into_worker(program)
     program = replace_once(r"127\.0\.0\.1:10201", address, program)
     program = replace_once(r"(timeout=|current_time\(\) \+ )4\b", rf"\g<1>{deadline_s}", program)
-    if leave:
+    if leave and "WILL_RETURN" in program:
+        program = replace_once("WILL_RETURN = True", "WILL_RETURN = False", program)
+    elif leave:
         program = replace_once(r"# ((await )?node\.leave\(\))", r"\1", program)
-    *definitions, start = program.splitlines()
+    *definitions, start = program.split("\n\n\n")
     if consumer:
         definitions.append(f"from tests.docs.shutdown_consumers import {consumer} as work")
     return "\n".join([*definitions, start])
@@ -178,4 +182,4 @@ async def test_consumer_that_misses_the_deadline_is_logged(name, consumer):
     ):
         await terminate_while_sending(shop, process)
 
-        assert re.search(r"ERROR:root:.*'jobs'", process.stdout.read())
+        assert re.search(r"(the consumer|consumer of) 'jobs'", process.stdout.read())

@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks each message against the delivery guarantees in docs/clustering/messaging.md.
 
-Every exception that this oracle makes is documented there, or in docs/clustering/limits.md. Times
-are readings of the virtual clock, which are all distinct, so they also order the history.
+The exceptions that affect an application's design are documented there, or in
+docs/clustering/membership.md. The rarer ones are only specified here. Times are readings of the
+virtual clock, which are all distinct, so they also order the history.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from tests.support.processes import REPOSITORY
 
 
 def _load_recipe():
-    guide = (REPOSITORY / "docs/start/rolling-restarts.md").read_text(encoding="utf-8")
+    guide = (REPOSITORY / "docs/clustering/membership.md").read_text(encoding="utf-8")
     blocks = re.findall(r"(?s)```python\n(.*?)```", guide)
     [source] = [block for block in blocks if "def submit(" in block]
     namespace = {}
