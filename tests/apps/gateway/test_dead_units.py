@@ -13,6 +13,7 @@ from heliograph.testing import capture
 from tests.support.gateway import proxy_entry, run_gateway
 from tests.support.shared_line import READ_REGISTERS, WRITE_REGISTER, SharedLine, call_proxy
 from tests.support.virtual_time import virtual_time
+from tests.support.waiting import async_wait_until
 
 pytestmark = pytest.mark.medium
 long_virtual_time = virtual_time(timeout=4000)
@@ -136,6 +137,55 @@ async def test_expired_value_is_never_repeated(tmp_path, failure_s, settings):
     requests = line.executed(1, WRITE_REGISTER, LIMIT)
     assert {request.number for request in requests if request.at > expires_at} == {SAFE}
     assert [event.event for event in events] == ["gateway.write.reverted"]
+
+
+@pytest.mark.parametrize("change", ["stop", "reload"])
+@long_virtual_time
+async def test_timeout_of_a_neighbor_does_not_keep_a_lease_from_ending_early(tmp_path, change):
+    async with gateway_on_line(tmp_path, every=1, writes={"limit": lease(600)}) as (gateway, line):
+        gateway.config["shutdown_timeout"] = 10  # the default
+        gateway.reload()
+        await asyncio.sleep(1)
+        await gateway.write("unit1", limit=50)
+        await asyncio.sleep(15)
+        line.dead.add(2)
+        await async_wait_until(lambda: not line.requests[-1].is_executed)
+        if change == "stop":
+            await gateway.stop()
+        else:
+            del gateway.config["devices"]["unit1"]
+            gateway.reload()
+            await asyncio.sleep(15)
+        assert line.value(1, LIMIT) == SAFE
+
+
+@long_virtual_time
+async def test_expired_leases_of_dead_units_do_not_starve_a_healthy_units_watchdog(tmp_path):
+    (tmp_path / "unit.yaml").write_text(DEVICE_FILE)
+    line = SharedLine()
+    async with line.serve("tcp") as url:
+        groups = {"all": {"every": 1, "names": ["power"]}}
+        entry = {"address": url, "schema": "unit.yaml", "groups": groups}
+        devices = {
+            f"unit{unit}": {**entry, "unit": unit, "writes": {"limit": lease(30)}}
+            for unit in range(1, 10)
+        }
+        devices["unit1"]["writes"] = {"limit": lease(3000, repeats=True)}
+        async with run_gateway(tmp_path, {"devices": devices}) as gateway:
+            for name in devices:
+                await gateway.wait_for_device(name)
+                await gateway.write(name, limit=50)
+            line.dead.update(range(2, 10))
+            await asyncio.sleep(250)
+            feeds = [request.at for request in line.executed(1, WRITE_REGISTER, LIMIT)]
+            times = [*feeds, time.monotonic()]
+            line.dead.clear()
+            await asyncio.sleep(40)
+            assert {line.value(unit, LIMIT) for unit in range(2, 10)} == {SAFE}
+
+    *gaps, longest = sorted(later - earlier for earlier, later in pairwise(times))
+    assert longest < 30, "until each unit has missed its first request"
+    assert max(gaps) < 10
 
 
 @long_virtual_time

@@ -70,6 +70,9 @@ _RECLAIM_TICKS: Final = 60
 """The number of ticks between announcements of local devices that a peer has announced too. A peer
 that stops during a partition causes no change of membership. Both sides take turns for as long as
 the partition lasts, so the interval is long."""
+_LEASE_SHARE: Final = 0.4
+"""The share of `shutdown_timeout` for writing the safe values. With the defaults, it outlasts one
+timeout, for which a lost frame or a dead neighbor blocks the line."""
 _PEER_CHECK_INTERVAL_S: Final = 0.05
 """How often a stopping gateway checks whether its peers are stopping too."""
 _MAX_PEER_WAIT_S: Final = 1.0
@@ -182,7 +185,7 @@ class Gateway:
     # -- Running ----------------------------------------------------------------------------------
 
     async def run(self) -> None:
-        """Run until `stop` is called.
+        """Run until `stop` is called or the task is canceled, and then shut down gracefully.
 
         Raises:
             ConfigError: The handlers file or the export settings are invalid.
@@ -294,17 +297,19 @@ class Gateway:
         stopped = asyncio.create_task(self._stop.wait())
         try:
             done, _ = await asyncio.wait([*tasks, stopped], return_when=asyncio.FIRST_COMPLETED)
-            self._stopping_since = time.monotonic()
-            assigning.cancel()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(self.config.shutdown_timeout / 5):
-                    await self._suspend_leases()
             for task in done - {stopped}:
                 task.result()  # these tasks only finish by raising
         finally:
-            for task in (*tasks, stopped):
-                task.cancel()
-            await asyncio.gather(*tasks, stopped, return_exceptions=True)
+            self._stopping_since = time.monotonic()
+            assigning.cancel()
+            try:
+                with suppress(TimeoutError):
+                    async with asyncio.timeout(_LEASE_SHARE * self.config.shutdown_timeout):
+                        await self._suspend_leases()
+            finally:
+                for task in (*tasks, stopped):
+                    task.cancel()
+                await asyncio.gather(*tasks, stopped, return_exceptions=True)
 
     async def _suspend_leases(self) -> None:
         """Write the safe values of the leases that no other gateway will be left to end."""

@@ -39,6 +39,7 @@ from heliograph.modboss import (
 )
 from heliograph.modboss._link import Terms
 from heliograph.modboss._links import function_codes as fc
+from heliograph.modboss._links.scheduler import Job, polling_task
 
 if TYPE_CHECKING:
     from heliograph.modboss import AsyncDevice, Unit
@@ -64,6 +65,8 @@ _MAX_PENDING_REQUESTS: Final = 32
 
 WRITE_GUARD: Final[ContextVar[Callable[[], None] | None]] = ContextVar("write_guard", default=None)
 """Called just before a write of the current task is sent. If it raises, the write is not sent."""
+IS_LEASE_CHECK: Final = ContextVar("is_lease_check", default=False)
+"""Whether the current task maintains a lease, and does nothing else."""
 
 
 class SharedLink(Link):
@@ -81,6 +84,16 @@ class SharedLink(Link):
             device = self._shared[unit.device_id] = SharedDevice(self, unit)
         device.unit = unit  # a reload may have changed its timeout or spacing
         return device
+
+    def _run(
+        self, start: Callable[[Job], None], device_id: int | None = None
+    ) -> Coroutine[Any, Any, Any]:
+        # The leases of silent units queue like polls. Otherwise, each of their timeouts would
+        # delay the watchdogs and safe values of the healthy units.
+        if IS_LEASE_CHECK.get():
+            is_silent = device_id in self._silent_units.silences
+            polling_task.set(asyncio.current_task() if is_silent else None)
+        return super()._run(start, device_id)
 
     def _observe(self, request: Request, outcome: Any) -> None:
         if (device := self._shared.get(request.device_id)) is not None:

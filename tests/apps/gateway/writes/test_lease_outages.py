@@ -360,7 +360,7 @@ async def test_abandoned_value_is_not_restored_to_its_new_register(tmp_path, nam
             await asyncio.sleep(60)
         writes = line.executed(1, WRITE_REGISTER, address + 1)
     assert abandoned(events) == [(name, "20", "6")]
-    assert [request.number for request in writes] == [SAFE]
+    assert {request.number for request in writes} == {SAFE}  # an unconfirmed one is repeated
 
 
 @long_virtual_time
@@ -372,7 +372,7 @@ async def test_new_register_of_an_abandoned_value_is_not_taken_for_an_operators(
         line.dead.add(1)
         gateway.config["devices"]["unit1"]["schema"] = "moved.yaml"
         gateway.reload()
-        await asyncio.sleep(1)
+        await asyncio.sleep(4)  # too long for the reload to write the safe value
         line.dead.clear()
         await asyncio.sleep(30)
     assert line.value(1, LIMIT + 1) == SAFE

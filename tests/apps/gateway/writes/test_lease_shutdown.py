@@ -186,16 +186,25 @@ async def test_stop_writes_the_safe_value_although_the_read_fails(tmp_path):
 
 @pytest.mark.medium
 @virtual_time
-async def test_dead_device_takes_a_fifth_of_the_timeout_and_gets_its_warning(tmp_path, caplog):
+async def test_dead_device_takes_two_fifths_of_the_timeout_and_gets_its_warning(tmp_path, caplog):
     async with leased(tmp_path) as (gateway, device):
         with device.inject(Silence(skip_execution=True)):
             started_at = time.monotonic()
             await gateway.stop()
-        assert time.monotonic() - started_at == pytest.approx(5 / 5, abs=0.1)
+        assert time.monotonic() - started_at == pytest.approx(0.4 * 5, abs=0.1)
         assert WARNING in caplog.text
         await asyncio.sleep(LEASE_S)
         await start(gateway)
         assert device["limit"] == SAFE
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_canceled_gateway_writes_the_safe_value(tmp_path):
+    """`asyncio.run` cancels its task on Ctrl-C."""
+    async with leased(tmp_path) as (gateway, device):
+        await gateway.cancel()
+        assert written(device) == [LEASED, SAFE]
 
 
 @pytest.mark.medium

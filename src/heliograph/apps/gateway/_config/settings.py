@@ -736,7 +736,7 @@ GATEWAY: Final = Record(
         Key(
             "shutdown_timeout",
             _UP_TO_A_DAY,
-            "Timeout for a graceful shutdown. Writing the safe values may take a fifth of it, so "
+            "Timeout for a graceful shutdown. Writing the safe values may take 40% of it, so "
             "raise it for a slow line or many leases",
             default=10.0,
         ),

@@ -34,6 +34,7 @@ from heliograph.apps.gateway._exception_codes import (
     DEVICE_FAILURE,
     RefusedError,
 )
+from heliograph.apps.gateway._shared_link import IS_LEASE_CHECK
 from heliograph.apps.gateway._writes import write_state
 from heliograph.apps.gateway._writes.device_writer import (
     DeviceWriter,
@@ -71,7 +72,9 @@ _STALL_THRESHOLD_S: Final = 5.0
 """A longer gap between ticks means that this process stalled, so another gateway may have taken
 over a device and renewed its lease. Incoming writes are considered stale for equally long."""
 _DRAIN_TIMEOUT_S: Final = 2.0
-"""How long a shutdown or reload waits for lease writes. It stays below `shutdown_timeout`."""
+"""How long a shutdown waits for in-flight lease writes. It stays below `shutdown_timeout`."""
+_RELOAD_TIMEOUT_S: Final = 5.0
+"""How long a reload waits for a safe value. It outlasts the default timeout of a dead neighbor."""
 _GRACE_PERIOD_S: Final = 60.0
 """How long a unit must have been silent before its demotion delays its leases."""
 _DEMOTED_INTERVAL_S: Final = 26.0
@@ -243,6 +246,7 @@ class LeaseKeeper:
         return uptime_s - self._resumed_at < _STALL_THRESHOLD_S
 
     async def _maintain(self, key: Key) -> None:
+        IS_LEASE_CHECK.set(True)
         name, _ = key
         async with self._device_locks[name]:
             point = self._store.get(key)
@@ -501,13 +505,13 @@ class LeaseKeeper:
                 if point.may_hold_leased_value and device is None:
                     report_abandonment(point, f"{cause}, and this gateway doesn't poll the device")
                 elif point.may_hold_leased_value and device is not None:
-                    async with asyncio.timeout(_DRAIN_TIMEOUT_S):
+                    async with asyncio.timeout(_RELOAD_TIMEOUT_S):
                         await self._revert_early(device, point)
                 self._remapped_at[name] = time.monotonic()
                 await self._store.remove(key)
             except Exception as error:  # noqa: BLE001 - the reload must continue
                 refused = (
-                    RefusedError(DEVICE_FAILURE, f"no response within {_DRAIN_TIMEOUT_S:g} s")
+                    RefusedError(DEVICE_FAILURE, f"no response within {_RELOAD_TIMEOUT_S:g} s")
                     if type(error) is TimeoutError
                     else self._reporter.to_device_failure(name, error)
                 )
