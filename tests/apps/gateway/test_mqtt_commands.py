@@ -171,6 +171,41 @@ async def test_command_is_rejected_and_reported_without_mqtt_writes(
     assert all("mqtt.writes" in event.metadata["reason"] for event in events)
 
 
+@pytest.mark.medium
+@real_time
+async def test_command_for_a_rule_with_a_mistake_is_reported(
+    tmp_path: Path, broker: Broker
+) -> None:
+    writes = {"limit": {"for": 60, "safe": 0, "timer": "limit"}}
+    async with serve_device(tmp_path, SCHEMA, writes=writes) as (device, config):
+        config["mqtt"] = {"broker": broker.url, "writes": True}
+        with Subscriber(broker) as subscriber, capture("gateway.write.refused") as events:
+            async with run_gateway(tmp_path, config):
+                await asyncio.to_thread(subscriber.wait_for, STATUS_TOPIC)
+                subscriber.client.publish("heliograph/pump/limit/set", "70", qos=1)
+                await events.until("gateway.write.refused", timeout=WAIT_TIMEOUT_S)
+
+    assert not device.written
+    assert "timer" in events[0].metadata["reason"]
+
+
+@pytest.mark.medium
+@real_time
+async def test_device_that_is_removed_during_a_restart_does_not_stay_online(
+    tmp_path: Path, broker: Broker
+) -> None:
+    async with serve_device(tmp_path, SCHEMA) as (_, config):
+        config["mqtt"] = {"broker": broker.url}
+        with Subscriber(broker) as subscriber:
+            async with run_gateway(tmp_path, config) as gateway:
+                await asyncio.to_thread(subscriber.wait_for, STATUS_TOPIC)
+                config["devices"]["renamed"] = config["devices"].pop("pump")
+                await gateway.restart()
+                await asyncio.to_thread(subscriber.wait_for, "heliograph/renamed/status")
+                with Subscriber(broker) as newcomer:
+                    assert await asyncio.to_thread(newcomer.wait_for, STATUS_TOPIC) == "offline"
+
+
 @pytest.mark.thorough
 @real_time
 @pytest.mark.parametrize(("limit", "expected"), [(5, {"speed", "limit"}), (None, {"speed"})])

@@ -68,7 +68,7 @@ def _commands_by_topic(config: GatewayConfig, settings: Mqtt) -> dict[str, tuple
     return {
         f"{settings.topic}/{device.name}/{mapping}/set": (device.name, mapping)
         for device in config.devices.values()
-        for mapping in device.writes
+        for mapping in (*device.writes, *device.disabled_rules)
     }
 
 
@@ -239,6 +239,9 @@ class Publisher:
             if self._failure is not None:
                 await self._wait_until_stable(connection, self._failure)
             raise ConnectionError(await connection.ended())
+        except asyncio.CancelledError:
+            self._mark_devices_offline()
+            raise
         finally:
             self._connection = None
             if self._discovery is not None:
@@ -250,6 +253,17 @@ class Publisher:
             finally:
                 for reading in connection.unacknowledged_readings():
                     self._offline_buffer.add(*reading)
+
+    def _mark_devices_offline(self) -> None:
+        """At shutdown, replace `online`, which a device that is then removed would keep forever.
+
+        In a cluster, a peer takes over the status. With discovery, the next start clears it.
+        """
+        if self._connection is None or self._discovery or self._config().cluster:
+            return
+        for device in self._online:
+            topic = f"{self._settings.topic}/{device}/status"
+            self._connection.publish(topic, "offline", retain=True)
 
     async def _wait_until_stable(self, connection: BrokerConnection, failure: Exception) -> None:
         """Keep reporting the previous failure until the new connection has lasted a while."""
