@@ -440,6 +440,9 @@ class AsyncDevice(_DeviceBase[S]):
     async def change_bits(self, name: Name, *, set_bits: int = 0, clear_bits: int = 0) -> None:
         """Set and clear bits of a holding register without changing the other bits.
 
+        It makes one attempt with function 22, and falls back to read-modify-write after exception
+        1. It times out on a device that ignores the function instead.
+
         Args:
             name: The mapping.
             set_bits: Mask of the bits to set.

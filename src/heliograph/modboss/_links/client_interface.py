@@ -97,6 +97,10 @@ class PymodbusClientLike(Protocol):
     """The type of a synchronous or asynchronous pymodbus client.
 
     It is structural because pymodbus is optional: without it, an imported type would become `Any`.
+
+    The client does its own framing. A repeated RTU or ASCII response therefore goes unnoticed, and
+    leaves a synchronous network client one response behind. An echo confirms a single write, unless
+    the client has `handle_local_echo=True`. The built-in transports detect both.
     """
 
     @property

@@ -139,6 +139,8 @@ class Identification:
 async def identify(link: Link, units: Iterable[int] = UNITS) -> list[Identification]:
     """Probe the units on a link until one is identified. Nothing is written.
 
+    A device that ignores requests for unmapped registers, instead of rejecting them, isn't found.
+
     Args:
         link: The link to probe.
         units: The unit IDs to try, in order. By default, the usual ones that the link can address.

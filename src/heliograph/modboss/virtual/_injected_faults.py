@@ -277,7 +277,7 @@ class Rule:
         return not self._is_removed and (self._times is None or self.fired < self._times)
 
     def lift(self) -> None:
-        """Deactivate the rule."""
+        """Deactivate the rule. A change that it has already scheduled still takes effect."""
         self._is_removed = True
 
     def __enter__(self) -> Self:

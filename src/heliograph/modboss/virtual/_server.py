@@ -196,7 +196,7 @@ class VirtualServer:
         )
 
     def drop_connections(self) -> None:
-        """Reset all open connections. This can be called from any thread."""
+        """Reset all open connections, from any thread. UDP and serial lines have none."""
         loop = self._loop
         state = self._state
         if loop is None or state is None:
