@@ -23,7 +23,7 @@ class Difference(Enum):
 
     ZEROS = (
         "Known series start at zero",
-        "opentelemetry/limits.md#zeros",
+        "opentelemetry/prometheus.md#series-that-start-at-zero",
         "scrape",
         "standalone",
     )
@@ -34,12 +34,12 @@ class Difference(Enum):
     )
     NO_COUNT_WITH_NEGATIVE_BOUND = (
         "A histogram with a negative bound has no _count",
-        "core/limits.md#metric-aggregation",
+        "core/metrics.md#limits",
         "scrape",
     )
     NOTHING_SERVED = (
         "The application's own provider gets the metrics instead of /metrics",
-        "opentelemetry/limits.md#the-prometheus-endpoint",
+        "opentelemetry/prometheus.md#limits",
         "scrape sdk",
     )
     READINGS_NOT_SERVED = (
@@ -54,7 +54,7 @@ class Difference(Enum):
     )
     SDK_HISTOGRAMS = (
         "Histograms skip negative values, and exponential buckets become fixed",
-        "core/limits.md#metric-aggregation",
+        "core/metrics.md#limits",
         "otlp sdk",
     )
     GAUGES_NEVER_END = (
@@ -64,28 +64,28 @@ class Difference(Enum):
     )
     ODD_VALUES_UNSPECIFIED = (
         "Mistyped, non-finite and very long values are treated differently, so the path gets none",
-        "catalogs/limits.md#standalone-modules-with-the-sdk",
+        "catalogs/libraries.md#limits",
         "otlp sdk standalone",
     )
     UNTYPED_TAGS = (
         "Tag values keep their type, because no field declares one",
-        "core/limits.md#metric-aggregation",
+        "core/metrics.md#limits",
         "code",
     )
     NO_CATALOG_OPTIONS = (
         "Code has no equivalent of workers and under_way",
-        "core/limits.md#metric-aggregation",
+        "core/metrics.md#limits",
         "code",
     )
     SKIPPED_VALUE_STARTS_SUM = (
         "A sum starts at zero if it skips an event that a metric with the same tags records",
-        "opentelemetry/limits.md#multiprocess-metrics",
+        "opentelemetry/multiprocess.md#limits",
         "shared",
         "sdk",
     )
     EMPTY_DISTRIBUTIONS = (
         "A distribution that skips such an event is pushed as an empty series",
-        "opentelemetry/limits.md#multiprocess-metrics",
+        "opentelemetry/multiprocess.md#limits",
         "shared otlp",
         "sdk",
     )
