@@ -239,3 +239,12 @@ def test_secret_that_is_added_to_a_bound_container_is_masked_in_later_log_lines(
         settings["password"] = SECRET
 
         assert add_context(None, "info", {})["settings"] == {"user": "control", "password": "***"}
+
+
+def test_bound_container_whose_repr_raises_does_not_fail_the_log_line():
+    class Unprintable:
+        def __repr__(self):
+            raise RuntimeError
+
+    with heliograph.bind(items=[Unprintable()]):
+        assert add_context(None, "info", {})["items"] == ["<Unprintable>"]
