@@ -135,3 +135,14 @@ async def test_full_inbox_does_not_block_replies_or_calls(run: Run, *, ack: bool
         received = await receive_exactly(jobs, 19_995)
         assert received == [b"%06d" % number for number in range(5, 20_000)]
         tasks.cancel_scope.cancel()
+
+
+@pytest.mark.parametrize("ending", ["leave", "exit"])
+async def test_shutdown_warning_names_an_unregistered_inbox(run: Run, ending: str, caplog) -> None:
+    async with make_node("b") as b, make_node("a") as a:
+        await a.sync_join(b.name, b.listen_addrs)
+        await a.send(b.name, "misspelled", 1, ack=True)
+        if ending == "leave":
+            await a.leave()
+
+    assert "'misspelled'" in caplog.text

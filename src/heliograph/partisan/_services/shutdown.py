@@ -185,6 +185,7 @@ async def leave(
             driver.dispatch(inputs.SharePositions(broadcasts.read_positions()))
             await _wait_until_read(driver, deadline.step_timeout())
             await _finish_connecting(driver, deadline.min_step_s)
+            _log_refusals(driver)
             lost = dropped + Counter({name: core.count_undelivered(name) for name in core.peers})
             driver.dispatch(inputs.Leave(None))
         finally:
@@ -289,6 +290,7 @@ async def stop(
         else:
             messaging.outbox.close()
             _report_unread(driver, messaging, broadcasts)
+            _log_refusals(driver)
             await driver.stop(deadline.expires_at)
         finally:
             _log_losses(f"{driver.setup.name} stopped", dropped, calls)
@@ -313,6 +315,19 @@ def _log_busy_consumers(driver: Driver, inbox_drain: InboxDrain) -> None:
             " Limits.shutdown_timeout",
             driver.setup.name,
             name,
+        )
+
+
+def _log_refusals(driver: Driver) -> None:
+    """Name the inboxes that are the reason for dropped messages."""
+    streams = driver.core.delivery.streams()
+    refused = {f"{str(stream.name)!r} at {stream.peer}" for stream in streams if stream.refused}
+    if refused:
+        _log.warning(
+            "%s is shutting down with ack=True messages for inboxes that are full, closed or were"
+            " never registered: %s",
+            driver.setup.name,
+            ", ".join(sorted(refused)),
         )
 
 
