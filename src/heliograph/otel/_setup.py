@@ -307,8 +307,8 @@ def configure(
 
     Args:
         queue_size: Maximum number of queued spans. The same limit applies to log records. Defaults
-            to `OTEL_BSP_MAX_QUEUE_SIZE` and `OTEL_BLRP_MAX_QUEUE_SIZE`, or else 20,000, with a
-            memory budget beyond that during an outage.
+            to `OTEL_BSP_MAX_QUEUE_SIZE` and `OTEL_BLRP_MAX_QUEUE_SIZE`, or else 20,000. During an
+            outage, a queue is also full once it holds about 128 MiB.
         batch_size: Maximum number of spans or log records per export request. Defaults to
             `OTEL_BSP_MAX_EXPORT_BATCH_SIZE` and `OTEL_BLRP_MAX_EXPORT_BATCH_SIZE`, or else 512.
         delay: Interval between scheduled exports of spans or log records, in seconds. Defaults to
