@@ -305,3 +305,60 @@ def test_spawned_server_does_not_take_its_own_metrics_for_its_childrens(tmp_path
     (tmp_path / "server.py").write_text(SERVER_IN_A_CHILD, "utf-8")
 
     assert "HELIOGRAPH_MULTIPROCESS_DIR" in run_python("server.py", cwd=tmp_path)
+
+
+LIBRARY_IN_A_POOL = """
+import multiprocessing, sys
+from opentelemetry import metrics
+from heliograph import otel, web
+
+def call(_):
+    metrics.get_meter("library").create_counter("library.calls").add(1)
+
+def trace(_):
+    from opentelemetry.trace import get_tracer
+    get_tracer("library").start_span("call").end()
+
+if __name__ == "__main__":
+    otel.configure("none", service_name="mill", auto_instrument=True)
+    call(1)
+    with multiprocessing.get_context(sys.argv[1]).Pool(1) as pool:
+        pool.map(trace, [1])
+        web.scrape()
+        pool.map(call, [1])
+    try:
+        web.scrape()
+    except RuntimeError as error:
+        print(error)
+"""
+
+
+@pytest.mark.parametrize("method", multiprocessing.get_all_start_methods())
+def test_scrape_is_refused_once_a_pool_has_used_a_librarys_instrument(
+    method: str, tmp_path: Path
+) -> None:
+    (tmp_path / "pool.py").write_text(LIBRARY_IN_A_POOL, "utf-8")
+
+    assert "HELIOGRAPH_MULTIPROCESS_DIR" in run_python("pool.py", method, cwd=tmp_path)
+
+
+REMOVED_GAUGES = """
+from prometheus_client import Gauge
+from heliograph import otel, web
+
+otel.configure("none", service_name="mill", auto_instrument=True, multiprocess_dir="shared")
+level = Gauge("level", "Level", ["silo"])
+spare = Gauge("spare", "Level", ["silo"], multiprocess_mode="mostrecent")
+for silo in "north", "south":
+    level.labels(silo).set(1)
+    spare.labels(silo).set(1)
+level.remove("north")
+spare.clear()
+print(web.scrape())
+"""
+
+
+def test_removed_prometheus_client_gauge_leaves_the_shared_directory(tmp_path: Path) -> None:
+    require_module("prometheus_client")
+
+    assert re.findall(r'silo="(\w+)"', run_python("-c", REMOVED_GAUGES, cwd=tmp_path)) == ["south"]

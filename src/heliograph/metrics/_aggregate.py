@@ -74,6 +74,8 @@ _PREFERENCES: Final[Mapping[Temporality, Mapping[OtelInstrument, Temporality]]] 
 }
 
 _aggregate_ids: Final = count(1)
+_SDK_SCOPE: Final = "opentelemetry-sdk"
+"""The scope of the SDK's self-monitoring, which every child process records."""
 _SELF_MONITORING_SCOPE: Final = "heliograph"
 # One entry per metric and `expired_by` event between two exports. The oldest are discarded.
 _MAX_FINAL_TOTALS: Final = 10_000
@@ -347,6 +349,8 @@ class Aggregate:
             identities = _validate([definition], self._identities)
             table = Table([definition], RLock(), self._skip, self._exemplar, {}, None, self.workers)
             record = recorder(table)
+            if definition.scope.name != _SDK_SCOPE:
+                table.on_unshared_row = self.children.notify_ancestors
             if definition.removed_tags:
                 self._removed_tags[definition.scope.name, definition.name] = definition.removed_tags
             if not is_observed:

@@ -166,6 +166,20 @@ def _on_set_function(child: Any, method: Any, function: Any) -> None:
         series.end(labels_of(child))
 
 
+def _on_remove(metric: Any, method: Any, *args: Any, **options: Any) -> None:
+    if (series := hooks.series.get(metric._name)) is None:
+        method(metric, *args, **options)
+        return
+    before = children_of(metric)
+    method(metric, *args, **options)
+    with series.lock:
+        # By labels, because another thread may have created the series again.
+        remaining = {child._labelvalues for child in children_of(metric)}
+        for child in before:
+            if child._labelvalues not in remaining:
+                series.end(labels_of(child))
+
+
 _HOOKS: Final[Mapping[str, Mapping[str, Any]]] = {
     # `reset` has no hook, because Prometheus takes the rest of a lowered total for an increase.
     "counter": {"_metric_init": _on_init, "inc": _on_record},
@@ -175,6 +189,10 @@ _HOOKS: Final[Mapping[str, Mapping[str, Any]]] = {
         "dec": _on_change,
         "set": _on_change,
         "set_function": _on_set_function,
+        # A total can't be removed, because it includes the counts of other workers.
+        "remove": _on_remove,
+        "remove_by_labels": _on_remove,
+        "clear": _on_remove,
     },
     "histogram": {"_metric_init": _on_init, "observe": _on_record},
     "summary": {"_metric_init": _on_init, "observe": _on_record},
