@@ -538,3 +538,14 @@ def test_observable_instrument_may_be_created_repeatedly() -> None:
 
     (metric,) = service.reader.get_metrics_data().resource_metrics[0].scope_metrics[0].metrics
     assert metric.data.data_points[0].value == 3
+
+
+def test_bytes_attributes_keep_their_series_apart(tmp_path: Path) -> None:
+    service = Service(tmp_path)
+    counter = service.meter().create_counter("library.calls")
+    for queue in b"mail", bytearray(b"mail"), b"\xff", None:
+        counter.add(1, {"queue": queue})
+
+    (metric,) = service.aggregate.collect()
+    totals = {point.attributes.get("queue"): point.value for point in metric.points}
+    assert totals == {"mail": 2, "\\xff": 1, None: 1}

@@ -45,13 +45,19 @@ def as_number(value: Any) -> Any:
 
 
 def scalars(attributes: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the attributes with lists and mappings serialized as JSON strings."""
-    return {
-        name: json.dumps(value, ensure_ascii=False, default=str)
-        if isinstance(value, _JSON_TYPES)
-        else value
-        for name, value in attributes.items()
-    }
+    """Return the attributes with lists and mappings as JSON strings, and bytes as text.
+
+    A series omits None and the empty string, because Prometheus takes both for a missing label.
+    """
+    return {name: _as_scalar(value) for name, value in attributes.items()}
+
+
+def _as_scalar(value: Any) -> Any:
+    if isinstance(value, _JSON_TYPES):
+        return json.dumps(value, ensure_ascii=False, default=str)
+    if isinstance(value, (bytes, bytearray)):
+        return value.decode("utf-8", "backslashreplace")  # Base64 would hide a URL from redaction
+    return value
 
 
 def recorder(table: Table) -> Record:
