@@ -91,6 +91,7 @@ class Row:
     __slots__ = (
         "cells",
         "exemplars",
+        "late_starts",
         "next_exemplar_time",
         "numbers",
         "observed",
@@ -102,6 +103,8 @@ class Row:
     def __init__(self, tags: Mapping[str, TagValue], start: int, numbers: list[Any]) -> None:
         self.tags: Mapping[str, TagValue] = tags
         self.start: int = start
+        self.late_starts: Mapping[int, int] | None = None
+        """By metric index, the start of totals that a collection found empty. Copies share it."""
         self.numbers: list[Any] = numbers
         self.observed: tuple[Sequence[Number | None], int, tuple[int, int], Any] | None = None
         self.exemplars: dict[tuple[int, int], Observation] = {}
@@ -116,6 +119,7 @@ class Row:
         # The buckets of an exponential histogram are mutable.
         numbers = [n.copy() if n.__class__ is ExponentialBuckets else n for n in self.numbers]
         copied = Row(self.tags, self.start, numbers)
+        copied.late_starts = self.late_starts
         copied.observed = self.observed
         copied.exemplars = self.exemplars.copy()
         return copied

@@ -3,6 +3,7 @@
 
 import itertools
 import sys
+import time
 
 import pytest
 
@@ -158,15 +159,55 @@ def test_next_worker_sends_the_zeros_that_an_outage_held_back(backend, tmp_path,
     assert increases(backend) == {127}
 
 
-def test_series_that_returns_within_an_interval_gets_no_second_zero(backend):
+def test_series_that_returns_within_an_interval_gets_a_zero_after_its_final_total(backend):
     with exporting(backend, CATALOG) as app:
         fire(app, 100)
         app.flush()
         fire(app, 20)
         app.telemetry.execute("kiln.emptied", {}, {"shelf": "top"})
-        fire(app, 2)
+        fire(app, 200)
+        time.sleep(0.005)  # the zero needs a millisecond of its own
 
-    assert [point.value for point in points_of(backend, "kiln.batch")] == [0, 100, 120, 2]
+    points = points_of(backend, "kiln.batch")
+    assert [point.value for point in points] == [0, 100, 120, 0, 200]
+    assert sorted(points, key=lambda point: point.time) == points
+    assert prometheus_increase(backend.metrics, "kiln.batch") == 320
+
+
+def test_optional_measurement_that_appears_an_export_late_gets_one_zero(backend, sharing):
+    catalog = CATALOG.replace("[heat]", '["heat?"]')
+    with exporting(backend, catalog, **sharing) as app:
+        app.telemetry.execute("kiln.fired", {}, {"shelf": "top"})
+        app.flush()
+        for _ in range(3):
+            fire(app, 2)
+            app.flush()
+
+    assert prometheus_increase(backend.metrics, "kiln.heat") == 6
+
+
+@posix_only
+@pytest.mark.parametrize("attributes", [{}, STABLE_ID], ids=["new ID", "stable ID"])
+def test_next_worker_sends_the_zeros_of_a_release_that_began_in_an_outage(
+    backend, tmp_path, attributes
+):
+    def worker(version):
+        resource = attributes | {"service.version": version}
+        options = {"multiprocess_dir": tmp_path / "shared", "resource_attributes": resource}
+        return exporting(backend, CATALOG, **options)
+
+    with worker("1") as old:
+        fire(old, 10)
+    backend.is_down = True
+    with worker("2") as first:
+        fire(first, 25)
+        assert not first.bridge.shutdown(WAIT_TIMEOUT_S)
+    backend.is_down = False
+    for _ in range(2):
+        with worker("2") as later:
+            fire(later, 1)
+
+    assert increases(backend) == {37}
 
 
 @pytest.mark.medium

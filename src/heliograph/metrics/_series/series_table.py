@@ -640,6 +640,11 @@ class Table:
         with self.lock:
             for row in self._all_rows():
                 row.start = valid_start_time(row.start, time)
+                if row.late_starts:
+                    row.late_starts = {
+                        place: valid_start_time(start, time)
+                        for place, start in row.late_starts.items()
+                    }
         since = None
         if any(deltas):
             with self.lock:
@@ -659,9 +664,9 @@ class Table:
                 self._reset_deltas(deltas)
         elif (past := self.past) is not None:
             with self.lock:  # otherwise, a concurrent delta collection would be counted twice
-                rows = past.totals(self._snapshot_rows(looking=looking))
+                rows = past.totals(self._snapshot_rows(time, looking=looking))
         else:
-            rows = self._snapshot_rows(looking=looking)
+            rows = self._snapshot_rows(time, looking=looking)
         collected_points = []
         for aggregator, delta in zip(self.aggregators, deltas, strict=True):
             points: tuple[Point, ...] = ()
@@ -674,14 +679,18 @@ class Table:
     def _build_points(
         self, aggregator: Aggregator, rows: Sequence[Row], since: int | None, time: int
     ) -> tuple[Point, ...]:
-        """Return one metric's points, which start at `since` or else when their row was created."""
+        """Return one metric's points, which start at `since` or else when their series did."""
         points = []
         for row in rows:
             numbers = row.numbers[aggregator.own]
             if self.mirror is not None:
                 numbers = aggregator.whole(numbers)
             if aggregator.has_observations(numbers):
-                start = valid_start_time(since, time) if since else row.start
+                start = row.start
+                if since:
+                    start = valid_start_time(since, time)
+                elif row.late_starts:
+                    start = row.late_starts.get(aggregator.place, start)
                 point = aggregator.point(row.tags, start, time, numbers)
                 if row.observed or row.exemplars:
                     point.exemplars = aggregator.exemplars(row, self._filtered_attributes(row))
@@ -723,14 +732,25 @@ class Table:
             rows = [*self.rows.values()]
             return rows if self.overflow is None else [*rows, self.overflow]
 
-    def _snapshot_rows(self, *, looking: bool) -> list[Row]:
-        """Return snapshots of all rows, releasing the lock between chunks."""
+    def _snapshot_rows(self, time: int, *, looking: bool) -> list[Row]:
+        """Return snapshots of all rows, releasing the lock between chunks.
+
+        A total that is still empty starts after `time`, so that the export gives it a zero.
+        """
         rows = self._all_rows()
+        totals = [
+            aggregator
+            for aggregator in self.aggregators
+            if aggregator.definition.instrument != "last_value"
+        ]
         snapshots: list[Row] = []
         for start in range(0, len(rows), _SNAPSHOT_CHUNK_ROWS):
             with self.lock:
                 for row in rows[start : start + _SNAPSHOT_CHUNK_ROWS]:
                     snapshots.append(row.copy())
+                    for total in totals:
+                        if not total.has_observations(row.numbers[total.own]):
+                            row.late_starts = {**(row.late_starts or {}), total.place: time + 1}
                     if not looking:
                         row.reset_exemplars()
         return snapshots

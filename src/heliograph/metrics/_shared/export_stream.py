@@ -221,6 +221,11 @@ class ExportStream:
         self._export = StreamExport(attributes, previous_ns, totals.event_metrics, handover)
         return metrics
 
+    @property
+    def start_ns(self) -> int:
+        """When the stream started, which is the earliest start time of its totals."""
+        return self._record.baseline.time
+
     def take_export(self) -> StreamExport | None:
         """Return the outcome of the last `collect` once, or None if it exported no stream."""
         export, self._export = self._export, None

@@ -475,6 +475,9 @@ class MetricsSource(MetricBatches):
         if self.zeros is not None:
             self._enqueue_zeros(self.zeros.update([*ended, *metrics], self._starts_at_zero))
         self._enqueue_final(ended)
+        if self.zeros is not None:
+            counted = list(filter(self._starts_at_zero, metrics))
+            self._enqueue_final(self.zeros.restart_returned(ended, counted))
         if not is_idle:
             self._enqueue_metrics(metrics, MetricBatch)
         if self._library_metrics is not None:

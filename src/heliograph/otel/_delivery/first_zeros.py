@@ -8,8 +8,7 @@ The zero is stamped just after the previous export. An earlier one would be out 
 later one would make `irate`, and VictoriaMetrics's `rate`, spike. A total that has already been
 exported must never get one, because it would be counted twice. If in doubt, there is no zero.
 
-Deltas and observed totals get none. Without a shared directory, neither does a series whose
-optional measurement first appears an export later than its event, because it starts with its row.
+Deltas and observed totals get none.
 """
 
 from __future__ import annotations
@@ -71,8 +70,8 @@ class FirstZeros:
         """Record a collection, and return the zeros of its new totals.
 
         `metrics` starts with the final totals of expired series. If such a series has returned, its
-        zero would precede its final total, so it gets none. The values of a peek aren't sent, so
-        its zeros take their place.
+        zero would precede its final total, so it is left to `restart_returned`. The values of a
+        peek aren't sent, so its zeros take their place.
         """
         if self.predecessor is not None:
             self._replaced_ns = max(self.predecessor._sent_ns, self.predecessor._replaced_ns)
@@ -95,6 +94,22 @@ class FirstZeros:
                     zeros.append(replace(metric, points=points))
         return zeros
 
+    def restart_returned(
+        self, ended: Sequence[MetricPoints], metrics: Sequence[MetricPoints]
+    ) -> list[MetricPoints]:
+        """Return zeros for the totals that have expired and returned, to follow all of `ended`."""
+        expired = {_identify(metric, point) for metric in ended for point in metric.points}
+        ended_ns = max((point.time for metric in ended for point in metric.points), default=0)
+        zeros = []
+        for metric in metrics:
+            if expired and metric.definition.ended_by and is_total(metric):
+                returned = [point for point in metric.points if _identify(metric, point) in expired]
+                # There is no room if a series has expired after its value was collected.
+                if returned and (time_ns := self._find_time(returned[0].time, ended_ns)):
+                    points = tuple(zero_of(point, time_ns) for point in returned)
+                    zeros.append(replace(metric, points=points))
+        return zeros
+
     def _find_time(self, value_ns: int, collected_ns: int) -> int | None:
         """Return a time between the previous export and a value, or None if there is no room."""
         # The disk buffer may have batched readings since the values were collected.
@@ -106,13 +121,13 @@ class FirstZeros:
 
 def _omit_returned(metric: MetricPoints, new: Iterable[Point], seen: set[object]) -> list[Point]:
     """Return the new points whose series is not in `seen`, and add the metric's series to it."""
-
-    def identify(point: Point) -> object:
-        return metric.scope.name, metric.name, frozenset(point.attributes.items())
-
-    first = [point for point in new if identify(point) not in seen]
-    seen.update(map(identify, metric.points))
+    first = [point for point in new if _identify(metric, point) not in seen]
+    seen.update(_identify(metric, point) for point in metric.points)
     return first
+
+
+def _identify(metric: MetricPoints, point: Point) -> object:
+    return metric.scope.name, metric.name, frozenset(point.attributes.items())
 
 
 def zero_of(point: Point, time_ns: int) -> Point:

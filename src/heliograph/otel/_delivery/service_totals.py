@@ -101,6 +101,8 @@ class ServiceMetricsSource(MetricsSource):
         self._resource = new_resource
         # With a configured instance ID, both streams have the same series, so their times differ.
         self._enqueue_final(map(_start_from_zero, totals))
+        if not self._copy_to:  # this worker may exit before they are delivered
+            self._stream.mark_unsent_zeros(self._stream.start_ns - 1)
         for metric in others:
             for point in metric.points:
                 point.time += TIMESTAMP_RESOLUTION_NS
@@ -152,6 +154,7 @@ class ServiceMetricsSource(MetricsSource):
         if self._end_turn is not None:
             if self._export is not None and not self.queued():
                 self._stream.mark_delivered()
+                self._stream.clear_unsent_zeros()
             self._discard_superseded()
             self._end_turn()
             self._end_turn = None
