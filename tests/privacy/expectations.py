@@ -94,8 +94,9 @@ ACCEPTED = [
     ),
     Accepted(
         "processor: attribute of an event's record",
-        "OTLP logs|console exporter|disk buffer",
-        "The body of an event's record repeats its attributes, so a processor must scrub both.",
+        "OTLP logs",
+        "The body repeats the attributes, and the application's own provider runs the processor.",
+        lambda run: run.has_own_providers,
     ),
     Accepted(
         "library: *|logging: extra *|logging: message *|exception: * logging record"

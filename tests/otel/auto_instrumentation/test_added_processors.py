@@ -359,3 +359,43 @@ listener.stop()
 
     assert sorted(log.body for log in collector.logs) == ["direct", "paid", "paid", "paid"]
     assert "hunter2" not in str(collector.logs)
+
+
+@pytest.mark.parametrize(
+    ("change", "expected"),
+    [
+        ("del record.attributes[KEY]", "kiosk.paid kiosk.lane=3"),
+        ("record.attributes[KEY] = ['***']", "kiosk.paid kiosk.lane=3"),
+        (
+            "record.body = record.body.replace('Ann', '*'); del record.attributes[KEY]",
+            "kiosk.paid …",
+        ),
+        (
+            "record.body = record.body.replace('Ann', '*'); record.attributes[KEY] = '* Lee'",
+            'kiosk.paid kiosk.buyer="* Lee" kiosk.lane=3',
+        ),
+    ],
+)
+def test_body_omits_an_attribute_that_a_processor_scrubs(collector, tmp_path, change, expected):
+    catalog = tmp_path / "kiosk.yaml"
+    catalog.write_text("""
+catalog: kiosk
+version: 1.0.0
+brief: A kiosk
+fields: {buyer: {type: string, brief: The buyer}, lane: {type: int, brief: The lane}}
+events: {kiosk.paid: {brief: A buyer paid, metadata: [buyer, lane]}}
+""")
+    script = f"""
+KEY = "kiosk.buyer"
+
+@on_emit
+def scrub_buyer(record):
+    if record.event_name == "kiosk.paid":
+        {change}
+
+on_emit(lambda record: record.event_name == "kiosk.paid" and print(ascii(record.body)))
+heliograph.execute("kiosk.paid", {{}}, {{"buyer": "Ann Lee", "lane": 3}})
+"""
+    prelude = PRELUDE.replace("\nconfigure()", f"\nconfigure(catalogs=[{str(catalog)!r}])")
+
+    assert run_script(prelude + script, export_to=collector).stdout.strip() == ascii(expected)

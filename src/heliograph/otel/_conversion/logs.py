@@ -158,11 +158,44 @@ def run_log_processors(
         attributes: Any = inner.attributes or {}
         attributes.update(redactor.attributes(attributes))
     for process in processors:
+        inner = record.log_record
+        if type(inner) is not EventLogRecord:
+            process(record)
+            continue
+        before = dict(inner.attributes or {})
         process(record)
+        _omit_scrubbed_from_body(record.log_record, before)
     resource = record.resource or Resource.get_empty()
     return ReadableLogRecord(
         record.log_record, resource, record.instrumentation_scope, record.limits
     )
+
+
+def _omit_scrubbed_from_body(record: LogRecord, before: Mapping[str, Any]) -> None:
+    """Remove the attributes that a processor has changed or removed from an event's body.
+
+    The body isn't rebuilt, because that would undo what a processor has scrubbed from it.
+    """
+    attributes = record.attributes or {}
+    for key, old in before.items():
+        new = attributes.get(key)
+        body = record.body
+        if new is old or not isinstance(body, str) or f" {key}=" not in body:
+            continue
+        if (pair := _format_pair(key, old)) and pair in body:
+            if pair != _format_pair(key, new):
+                record.body = body.replace(pair, "")
+        elif not (pair := _format_pair(key, new)) or f"{pair} " not in f"{body} ":
+            # The value was truncated or partly scrubbed, so its end is unknown.
+            record.body = body.partition(f" {key}=")[0] + " …"
+
+
+def _format_pair(key: str, value: object) -> str:
+    """Return an attribute as a body has it, or an empty string if it can't be in one."""
+    try:
+        return format_body("", {key: value})
+    except Exception:  # noqa: BLE001 - a processor may set any value, such as an unhashable one
+        return ""
 
 
 class LogBridge:
