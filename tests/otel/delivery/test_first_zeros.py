@@ -2,6 +2,7 @@
 """Every pushed total starts with a zero, so that `increase` counts its first events."""
 
 import itertools
+import os
 import sys
 import time
 
@@ -10,6 +11,7 @@ import pytest
 from heliograph.metrics import Aggregate
 from heliograph.store import DiskBuffer
 from tests.support.exporting import exporting, run_script
+from tests.support.omitted_packages import require_module
 from tests.support.scripted_collector import serve_otlp_http
 from tests.support.stream_consumers import MetricsBackend, prometheus_increase, prometheus_sum
 from tests.support.timeouts import WAIT_TIMEOUT_S
@@ -313,3 +315,51 @@ def test_libraries_get_a_zero_for_counted_totals_but_not_for_observed_ones(backe
     assert prometheus_increase(backend.metrics, "library.calls") == 5
     observed = points_of(backend, "library.meter")
     assert {point.value for point in observed} == {8_000_000}
+
+
+PRELOADED_AS_ROOT = """
+import os, sys
+from gunicorn.app.base import BaseApplication
+import heliograph
+from heliograph import otel
+
+directory, version = sys.argv[1:]
+geteuid = os.geteuid
+
+def fire_and_stop(worker):
+    heliograph.execute("kiln.fired", {"heat": 900.0}, {"shelf": "top"})
+    bridge.flush(60)
+    sys.exit(3)  # stops the master too
+
+class Server(BaseApplication):
+    def load_config(self):
+        settings = {"bind": "127.0.0.1:0", "preload_app": True}
+        settings["post_fork"] = lambda server, worker: setattr(os, "geteuid", geteuid)
+        settings |= {"post_worker_init": fire_and_stop, "control_socket_disable": True}
+        for name in settings.keys() & self.cfg.settings.keys():
+            self.cfg.set(name, settings[name])
+
+    def load(self):
+        global bridge
+        os.geteuid = lambda: geteuid() + 1  # like root, the master doesn't own the directory
+        bridge = otel.configure(
+            catalogs=[f"{directory}/kiln.yaml"],
+            multiprocess_dir=f"{directory}/shared",
+            resource_attributes={"service.version": version},
+        )
+        return print
+
+Server().run()
+"""
+
+
+@pytest.mark.slow
+@posix_only
+def test_first_events_count_if_gunicorn_loads_a_release_as_root(backend, tmp_path):
+    require_module("gunicorn")
+    (tmp_path / "kiln.yaml").write_text(CATALOG, "utf-8")
+    run_script(PRELOADED_AS_ROOT, tmp_path, "1", export_to=backend, exit_code=3)
+    os.utime(tmp_path / "shared" / "stream.json", (0, time.time() - 900))  # a downtime
+    run_script(PRELOADED_AS_ROOT, tmp_path, "2", export_to=backend, exit_code=3)
+
+    assert increases(backend) == {2}

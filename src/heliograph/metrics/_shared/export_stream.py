@@ -22,8 +22,9 @@ resource, an endpoint, and the baseline to subtract from the totals.
     share. If the directory was deleted, or the worker has pushed from memory, it restarts its
     totals before it shares them (see `Aggregate.share_again`).
 
-A server that loads the application as root can't open the directory, so the stream only changes
-when a worker becomes the leader. Until then, about a second, events belong to the previous stream.
+A server that loads the application as root can't open the directory. gunicorn's workers start the
+stream before their first request instead. Under another server, it only changes when a worker
+becomes the leader, so about a second of events belongs to the previous stream.
 
 The stream is only changed or exported under the export lock (`Workers.take_turn`).
 """

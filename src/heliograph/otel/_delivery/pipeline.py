@@ -35,6 +35,7 @@ from heliograph.otel._delivery.transport import NullPoster, Poster
 from heliograph.otel._process.deadline import Deadline
 from heliograph.otel._process.exits import is_worker_exiting
 from heliograph.otel._process.resource import ProcessResource
+from heliograph.otel._process.signals import before_serving
 from heliograph.otel._recording.tail_sampling import TailSampler, TailSampling
 from heliograph.otel._settings.backoff import Backoff
 from heliograph.otel._settings.configuration import NO_ENDPOINT, Destination, Settings, Signal
@@ -246,6 +247,18 @@ class Pipeline:
     def start(self) -> None:
         for sender in self._threads():
             sender.start()
+        self._send_handover()
+        workers = None if self._aggregate is None else self._aggregate.workers
+        if workers is not None and workers.problem is not None:
+            before_serving.append(self._start_stream)
+
+    def _start_stream(self) -> None:
+        """Start the stream that a server couldn't, because it loaded the application as root."""
+        if isinstance(self._aggregated, ServiceMetricsSource) and not self._closed:
+            self._aggregated.start_if_idle()
+            self._send_handover()
+
+    def _send_handover(self) -> None:
         if self._aggregated is not None and self._aggregated.queued():
             self.nudge("metrics")  # a stream's last totals must precede the next one's
 

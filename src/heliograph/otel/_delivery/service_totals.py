@@ -61,6 +61,10 @@ class ServiceMetricsSource(MetricsSource):
         self._workers = aggregate.workers
         self._process_resource = resource.process
         self._stream = ExportStream(self._workers, lambda: resource.attributes, endpoint)
+        self.start_if_idle()
+
+    def start_if_idle(self) -> None:
+        """Take over the directory's stream if the service was stopped."""
         self._stream.start_if_idle(self._collect_aggregate)
 
     def _collect(self, until: float | None) -> Sequence[MetricPoints]:

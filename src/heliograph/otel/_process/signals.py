@@ -11,6 +11,9 @@
     are wrapped to start flushing periodically.
 *   A pool's worker can miss SIGTERM; see `redeliver_missed_sigterm`.
 
+A later handler that chains to ours shuts down the exporter. Nothing is flushed if the signal is
+reset to `SIG_DFL`, as by an event loop that closes, or handled in C, as in PyTorch's workers.
+
 Don't add further special cases. An application that conflicts with these handlers can disable the
 `signals` hook.
 """
@@ -33,8 +36,12 @@ from types import FrameType
 from typing import Any, Final, NamedTuple
 
 from heliograph._util.forks.threads import BackgroundThread
-from heliograph.otel._process.forks import PROCESS_INITIALIZED, restart_after_other_hooks
-from heliograph.otel._process.hooks import hook, process_hooks
+from heliograph.otel._process.forks import (
+    PROCESS_INITIALIZED,
+    restart_after_fork,
+    restart_after_other_hooks,
+)
+from heliograph.otel._process.hooks import guarded, hook, process_hooks
 from heliograph.otel._process.shutdown import Shutdown, shut_down_and_wait
 
 _TERMINATING_SIGNALS: Final = tuple(
@@ -45,6 +52,8 @@ _REDELIVERY_INTERVAL_S: Final = 0.2
 _MAIN_THREAD_PAUSE_S: Final = 0.5
 
 _blocked_for_uvicorn: Final[set[int]] = set()
+before_serving: Final[list[Callable[[], None]]] = []
+"""Called in a gunicorn worker that has dropped its privileges, before its first request."""
 
 
 class _ReceivedSignal(NamedTuple):
@@ -208,6 +217,7 @@ def patch_servers() -> None:
     for module, name in ("gunicorn.workers.base", "Worker"), (_ASGI_WORKER_MODULE, "ASGIWorker"):
         if (worker := getattr(sys.modules.get(module), name, None)) is not None:
             process_hooks.patch(worker, "init_signals", _then_install_handlers)
+            process_hooks.patch(worker, "load_wsgi", _after_callbacks)
     server: Any = getattr(sys.modules.get("uvicorn.server"), "Server", None)
     if server is not None:
         # `wraps` preserves `__module__`, by which `install_handlers` recognizes uvicorn's handler.
@@ -222,6 +232,17 @@ def _then_install_handlers(init_signals: Callable[[Any], None]) -> Callable[[Any
         install_handlers()
 
     return init_and_wrap_signals
+
+
+def _after_callbacks(load_wsgi: Callable[[Any], None]) -> Callable[[Any], None]:
+    def call_and_load(self: Any) -> None:
+        restart_after_fork()
+        for callback in before_serving.copy():
+            with guarded("Starting a release's metrics before the first request"):
+                callback()
+        load_wsgi(self)
+
+    return call_and_load
 
 
 def _with_periodic_flush(handler: Callable[..., None]) -> Callable[..., None]:
