@@ -102,7 +102,7 @@ class Bridge:
         This returns within the timeout even if the collector hangs, and immediately if it refuses
         connections. Data that could not be exported stays queued. The application's own providers,
         and the span and log processors that it has added to heliograph's, are flushed concurrently,
-        each in a separate thread.
+        each in a separate thread. Metric readers that it has added aren't flushed.
 
         Args:
             timeout: The maximum time to wait, in seconds.

@@ -12,7 +12,7 @@ worker runs the callbacks before each of its reports:
 *   Gauges are reported per worker.
 *   Counters are stored as the increase since the last call, so that totals survive their worker.
 *   Host-wide counters have the same value in every worker and must not be summed, so each worker
-    exports them separately through the SDK.
+    exports them separately through the SDK, and `/metrics` omits them.
 """
 
 from __future__ import annotations

@@ -3,6 +3,9 @@
 
 Emitting an event takes no lock, and tracking the calls in flight would slow down every event.
 However, a thread holds a reference to whatever it is executing, so the reference count reveals it.
+
+The wait is bounded, because a handler may be waiting for the thread that swaps. An event whose
+handlers take longer is missing from the replaced bridge's final metrics.
 """
 
 from __future__ import annotations

@@ -298,6 +298,9 @@ class ApplicationProviders:
 
     Providers created by `otel.configure` are skipped, because their spans already arrive through
     the export queues. `put` must not block.
+
+    OpenTelemetry doesn't announce a new provider, so one that is installed after the page is only
+    found at the next write. The page misses its data until then.
     """
 
     def __init__(self, put: Callable[[Any], None]) -> None:
