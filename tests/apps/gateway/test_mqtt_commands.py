@@ -16,7 +16,7 @@ from heliograph.apps.gateway._mqtt import publisher
 from heliograph.modboss.virtual import Refuse
 from heliograph.testing import capture
 from tests.scenarios.gateway_plant import Broker as FakeBroker
-from tests.support.gateway import run_gateway, serve_device
+from tests.support.gateway import run_cluster, run_gateway, serve_device
 from tests.support.mqtt import Broker, Subscriber
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.virtual_time import real_time, virtual_time
@@ -150,6 +150,53 @@ async def test_command_is_not_written_by_default(
                 await events.until("gateway.write.refused", timeout=WAIT_TIMEOUT_S)
 
     assert not device.written
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_written"),
+    [
+        (["send"], True),
+        (["send", "crash"], True),
+        (["crash", "send"], False),
+        (["send to the standby", "crash"], False),  # as before a crash has been detected
+    ],
+)
+@virtual_time
+async def test_command_in_a_cluster_is_either_written_or_reported(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: list[str], is_written: bool
+) -> None:
+    brokers = {name: FakeBroker() for name in ("g1@127.0.0.1", "g2@127.0.0.1")}
+
+    def connect(settings: Any, client_id: str, status_topic: str, on_message: Any) -> FakeBroker:
+        broker = brokers[status_topic.split("/")[2]]
+        return broker.connect(settings, client_id, status_topic, on_message)
+
+    monkeypatch.setattr(publisher, "BrokerConnection", connect)
+    command = SimpleNamespace(name="limit", value=70)
+    async with serve_device(tmp_path, SCHEMA, writes={"limit": {}}) as (device, config):
+        config["mqtt"] = {"broker": "mqtt://127.0.0.1", "writes": True}
+        async with run_cluster(tmp_path, dict.fromkeys(brokers, config)) as gateways:
+            await asyncio.sleep(10)
+            standby, poller = sorted(
+                gateways,
+                key=lambda name: (
+                    gateways[name].gateway.state()["devices"]["pump"].get("state") == "ok"
+                ),
+            )
+            with capture("gateway.write.refused") as events:
+                for step in steps:
+                    if step == "crash":
+                        await gateways[poller].abort()
+                        del brokers[poller]
+                        continue
+                    for name in brokers if step == "send" else [standby]:
+                        brokers[name].send(command)
+                    await asyncio.sleep(1)
+                await asyncio.sleep(10)
+
+    assert (device["limit"] == 70) is is_written
+    assert len(events) == (0 if is_written else 1)
+    assert all("send it again" in event.metadata["reason"] for event in events)
 
 
 @pytest.mark.medium

@@ -258,6 +258,7 @@ class Gateway:
                 self._set_points,
                 self._polls.mappings,
                 self._polls.republish,
+                self._fleet.poller_of,
             )
             self._polls.subscribers.add("mqtt", self._publisher.take)
         stack.push_async_callback(self._configure_page, None)

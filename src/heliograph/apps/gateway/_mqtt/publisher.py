@@ -24,7 +24,11 @@ from heliograph import modboss
 from heliograph._util.backoff import exponential_backoff
 from heliograph.apps.gateway._config.gateway_config import GatewayConfig, Mqtt
 from heliograph.apps.gateway._devices.readings import DeviceReading
-from heliograph.apps.gateway._exception_codes import ILLEGAL_FUNCTION, RefusedError
+from heliograph.apps.gateway._exception_codes import (
+    GATEWAY_PATH_UNAVAILABLE,
+    ILLEGAL_FUNCTION,
+    RefusedError,
+)
 from heliograph.apps.gateway._fault_isolation import FaultIsolator
 from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection, Message
 from heliograph.apps.gateway._mqtt.buffer_directory import buffer_directory
@@ -48,6 +52,8 @@ _MAX_REPLAY_IN_FLIGHT: Final = 100
 """The maximum number of unacknowledged buffered readings, so that live ones are not delayed."""
 _REPLAY_DELAY_S: Final = 5.0
 """How long subscribers get to reconnect before the replay starts, since they would miss it."""
+_PEER_WRITE_TIMEOUT_S: Final = 6.0
+"""How long a peer gets to handle a command. It outlasts the detection of a dead peer."""
 _MAX_LISTED_TOPICS: Final = 3
 _WRITER: Final = "a client of the broker"
 _DISCOVERY_DELAY_S: Final = 2.0
@@ -82,6 +88,7 @@ class Publisher:
         mappings: Returns a device's mappings by name. The result is empty until they are known.
         republish: Called with the names of a device and a mapping, to request that value's next
             reading even if it is unchanged.
+        poller_of: Returns the gateway that polls a device, or None during a handover.
     """
 
     def __init__(
@@ -91,6 +98,7 @@ class Publisher:
         set_points: SetPoints,
         mappings: Callable[[str], Mapping[str, modboss.Mapping]],
         republish: Callable[[str, str], object] = lambda _device, _mapping: None,
+        poller_of: Callable[[str], str | None] = lambda _device: None,
     ) -> None:
         self.sent: int = 0
         """The number of readings that have been sent to the broker."""
@@ -101,6 +109,7 @@ class Publisher:
         self._set_points = set_points
         self._mappings = mappings
         self._request_reading = republish
+        self._poller_of = poller_of
         self._name = load_client_id(settings.name_file, config().name)
         gateway_name = self._name if config().cluster is None else config().name
         self._status_topic = f"{settings.topic}/gateways/{gateway_name}/status"
@@ -358,9 +367,10 @@ class Publisher:
     async def _write(self, message: Message) -> None:
         """Write the value from a command topic to its device, subject to the write rules."""
         device, mapping = self._commands[message.topic]
-        if device not in self._latest and not self._mappings(device):
-            return  # another gateway polls the device
         text = message.payload.decode("utf-8", "replace")
+        if self._config().cluster and self._poller_of(device) != self._config().name:
+            await self._report_if_unhandled(device, mapping, text)
+            return
         if not self._settings.writes:
             reason = "MQTT commands are disabled; set `mqtt.writes: true` and restart the gateway"
             error = RefusedError(ILLEGAL_FUNCTION, reason)
@@ -370,6 +380,24 @@ class Publisher:
         with self._faults.isolate(device, "mqtt"), suppress(RefusedError):
             await self._set_points.submit(device, mapping, text, _WRITER)
             self._publish_written(device, mapping)
+
+    async def _report_if_unhandled(self, device: str, mapping: str, text: str) -> None:
+        """Report a command for another gateway's device if a handover may have lost it.
+
+        Writing it after the takeover could repeat a command that the previous gateway has sent.
+        """
+        poller = self._poller_of(device)
+        arrived_at = time.time()
+        await asyncio.sleep(_PEER_WRITE_TIMEOUT_S)
+        if poller is not None and poller == self._poller_of(device):
+            return
+        key = (device, mapping)
+        if not any(point.key == key and point.at >= arrived_at for point in self._set_points):
+            reason = (
+                f"no gateway confirmed the command during a handover of {device}; send it again"
+            )
+            error = RefusedError(GATEWAY_PATH_UNAVAILABLE, reason)
+            self._set_points.report_rejection(device, mapping, text, _WRITER, error)
 
     def _publish_written(self, device: str, mapping: str) -> None:
         """Publish a written value immediately, because the next reading may be minutes away.
