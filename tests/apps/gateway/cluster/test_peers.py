@@ -255,16 +255,24 @@ async def test_delayed_set_point_is_corrected_by_the_last_known_skew(
     assert round(point.until - time.time()) == 570
 
 
-@pytest.mark.parametrize("stall_s", [5, 60])
+@pytest.mark.parametrize("stall_s", [2.5, 4, 5, 60])
 @virtual_time
 async def test_set_point_that_was_queued_during_a_stall_keeps_its_age(
-    tmp_path: Path, stall_s: int
+    tmp_path: Path, stall_s: float
 ) -> None:
     set_points = create_set_points(tmp_path / "a")
     set_points.tick()
     await asyncio.sleep(stall_s)
     set_points.receive(lease_message(32, age_s=stall_s))
-    set_points.receive({**lease_message(10, age_s=1), "now": time.time()})
+    set_points.receive({**lease_message(10, age_s=1), "now": time.time(), "from": "c@127.0.0.1"})
+    assert [point.value for point in set_points] == [10]
+
+
+@virtual_time
+async def test_set_points_that_the_network_delayed_keep_their_order(tmp_path: Path) -> None:
+    set_points = create_set_points(tmp_path / "a")
+    set_points.receive(lease_message(32, age_s=3))
+    set_points.receive(lease_message(10, age_s=1))
     assert [point.value for point in set_points] == [10]
 
 

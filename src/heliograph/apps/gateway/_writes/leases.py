@@ -127,6 +127,7 @@ class LeaseKeeper:
         """The values for which the device has confirmed a client's function 15 or 16."""
         self._last_tick = math.inf
         self._resumed_at = -math.inf
+        self._paused_at = -math.inf
 
     # -- Read-back --------------------------------------------------------------------------------
 
@@ -242,8 +243,14 @@ class LeaseKeeper:
         uptime_s = uptime()
         if uptime_s - self._last_tick > _STALL_THRESHOLD_S:
             self._resumed_at = uptime_s
+        if uptime_s - self._last_tick >= write_state.MIN_CLOCK_OFFSET_S:
+            self._paused_at = uptime_s
         self._last_tick = uptime_s
         return uptime_s - self._resumed_at < _STALL_THRESHOLD_S
+
+    def may_have_delayed_messages(self) -> bool:
+        """Return whether a stall, even a short one, may make a message's age look like skew."""
+        return self.recently_stalled() or uptime() - self._paused_at < _STALL_THRESHOLD_S
 
     async def _maintain(self, key: Key) -> None:
         IS_LEASE_CHECK.set(True)

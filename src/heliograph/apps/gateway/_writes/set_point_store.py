@@ -19,7 +19,7 @@ from collections.abc import (
 )
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
 from heliograph.apps.gateway._config.alarm_limits import to_finite_float
@@ -44,6 +44,16 @@ _MIN_SAVED_LEASE_RATIO: Final = 0.75
 _log: Final = logging.getLogger("heliograph.gateway")
 
 
+class _Received(NamedTuple):
+    """A set point from another gateway."""
+
+    sender: str
+    sent: SetPoint
+    """The record on the sender's clock."""
+    stored: SetPoint
+    """The record on the local clock."""
+
+
 class SetPointStore:
     """The latest set point of each written value.
 
@@ -64,6 +74,7 @@ class SetPointStore:
         """The writes that were saved and shared, unless anything but a renewal has followed."""
         self._displaced: dict[Key, SetPoint] = {}
         """The leases that another gateway's write has just replaced, in case it is rolled back."""
+        self._received: dict[Key, _Received] = {}
         self._save_lock = asyncio.Lock()
         self._save_task: asyncio.Task[None] | None = None
         self._dirty = False
@@ -228,7 +239,12 @@ class SetPointStore:
         local = self._points.get(point.key)
         if rule is None or (local is not None and predates_undated(sent, local, sent_at)):
             return
-        if local and not point.supersedes(local) and not predates_undated(local, point, now):
+        is_newer = local is None or point.supersedes(local) or predates_undated(local, point, now)
+        # Network delay looks like skew, so one sender's records are also compared on its own clock.
+        last = self._received.get(point.key)
+        if last is not None and last.sender == sender and last.stored is local:
+            is_newer = is_newer or sent.supersedes(last.sent)
+        if not is_newer:
             return
         point = write_state.apply_rule(point, rule)
         has_foreign_safe_value = point.until and rule.safe is None  # a local one is validated
@@ -242,6 +258,7 @@ class SetPointStore:
             self.record_soon(displaced)  # a partition has healed during the rejected write
             return
         self._points[point.key] = point
+        self._received[point.key] = _Received(sender, sent, point)
         self._committed.pop(point.key, None)
         self._dirty = True
 

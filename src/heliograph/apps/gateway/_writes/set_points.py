@@ -119,7 +119,7 @@ class SetPoints:
 
     def receive(self, message: Mapping[str, Any], *, delayed: bool = False) -> None:
         """Merge a set point from another gateway, raising ValueError if it is invalid."""
-        self._store.receive(message, delayed=delayed or self._leases.recently_stalled())
+        self._store.receive(message, delayed=delayed or self._leases.may_have_delayed_messages())
 
     async def end_orphaned_leases(self, new_config: GatewayConfig) -> None:
         """Before a reload, end the leases whose registers `new_config` removes or redefines."""
