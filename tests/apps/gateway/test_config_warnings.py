@@ -124,17 +124,6 @@ def test_effective_combination_is_not_reported(text: str) -> None:
     assert warnings_for(text) == []
 
 
-def test_bits_that_are_too_many_to_export_are_reported() -> None:
-    Path("pump.yaml").write_text(
-        "coils: {few: {address: 0, count: 64, codec: bits}, "
-        "many: {address: 64, count: 65, codec: bits}}"
-    )
-
-    [message] = warnings_for(pump())
-
-    assert message.startswith("many of a has more than 64 bits")
-
-
 class LookupCodec:
     """A codec that fails unexpectedly on a register that holds 0."""
 

@@ -60,6 +60,19 @@ def disabled_devices(config: GatewayConfig) -> list[str]:
 # -- Devices --------------------------------------------------------------------------------------
 
 
+def test_polled_bits_that_are_too_many_to_export_are_a_mistake() -> None:
+    Path("pump.yaml").write_text(
+        "coils: {few: {address: 0, count: 64, codec: bits}, "
+        "many: {address: 64, count: 65, codec: bits}}"
+    )
+
+    config = load_devices(pump={}, other={"unit": 2, **only("few")})
+
+    assert list(config.mistakes) == ["devices.pump.schema.many"]
+    assert "split it" in config.mistakes["devices.pump.schema.many"]
+    assert disabled_devices(config) == []
+
+
 def test_ambiguous_device_file_turns_off_only_its_devices() -> None:
     Path("tank.yaml").write_text(PUMP_FILE + AMBIGUOUS_MAPPING)
     tank = {"schema": "tank.yaml", "writes": {"speed": {}}, "serve": [{"listen": LISTEN}]}

@@ -26,7 +26,6 @@ from heliograph.apps.gateway._config.gateway_config import (
 )
 from heliograph.apps.gateway._config.settings import DISK_BUFFER, GROUP
 from heliograph.apps.gateway._config.written_values import has_unwritable_type, is_composite
-from heliograph.apps.gateway._devices.states import MAX_BITS
 from heliograph.apps.gateway._export_settings import is_exported
 from heliograph.apps.gateway._meter_registers import meter
 from heliograph.apps.gateway._state_files import find_orphaned_state
@@ -63,7 +62,6 @@ def ineffective_settings(config: GatewayConfig) -> list[str]:
         if device.disabled:
             continue
         messages += _check_filters(device)
-        messages += _check_bit_lists(device)
         messages += _check_writes(device)
         messages += _check_allowed_clients(device)
         messages += _check_timeout(device)
@@ -118,17 +116,6 @@ def _input_names(mapping: Mapping) -> Iterator[str]:
             for term in terms:
                 yield term.mapping.name
                 yield from _input_names(term.mapping)
-
-
-def _check_bit_lists(device: DeviceConfig) -> Iterator[str]:
-    for name in device.polled_names():
-        mapping = device.schema.mappings[name]
-        bit_count = mapping.address_count * (16 if mapping.object_type in REGISTERS else 1)
-        if mapping.codec_name == "bits" and bit_count > MAX_BITS:
-            yield (
-                f"{name} of {device.name} has more than {MAX_BITS} bits, so it is not exported; "
-                "split it into several mappings"
-            )
 
 
 def _check_writes(device: DeviceConfig) -> Iterator[str]:

@@ -21,8 +21,10 @@ from heliograph.apps.gateway._config.gateway_config import (
     WriteRule,
     differing_options,
 )
+from heliograph.apps.gateway._devices.states import MAX_BITS
 from heliograph.apps.gateway._meter_registers import assumed_phase_prefix, meter, standard_unit
 from heliograph.catalog._units import conversion
+from heliograph.modboss._object_types import REGISTERS
 from heliograph.modboss._schemas.schema import tolerated_ambiguities
 from heliograph.modboss.profiles import named_schema
 
@@ -46,6 +48,11 @@ def disable_mistakes(config: GatewayConfig) -> GatewayConfig:
         if device.disabled:
             mistakes[key] = device.disabled
             continue
+        for mapping in _find_oversized_bits(device):
+            mistakes[f"{key}.schema.{mapping}"] = (
+                f"{mapping} of {name} has more than {MAX_BITS} bits, so it is not exported; split "
+                "it into several mappings, or omit it from the groups' `names`"
+            )
         for mapping in device.limits:
             if problem := next(_check_alarm(device, mapping), None):
                 mistakes[f"{key}.alarms.{mapping}"] = f"{mapping} of {name} {problem}"
@@ -119,6 +126,15 @@ def _disable_copies(devices: Mapping[str, DeviceConfig]) -> dict[str, DeviceConf
             )
             disabled[name] = _disable_device(device, reason)
     return disabled
+
+
+def _find_oversized_bits(device: DeviceConfig) -> Iterator[str]:
+    """Yield the names of the polled `bits` mappings that are too long to export."""
+    for name in device.polled_names():
+        mapping = device.schema.mappings[name]
+        bit_count = mapping.address_count * (16 if mapping.object_type in REGISTERS else 1)
+        if mapping.codec_name == "bits" and bit_count > MAX_BITS:
+            yield name
 
 
 # -- Alarms ---------------------------------------------------------------------------------------
