@@ -312,7 +312,8 @@ class AsyncDevice(_DeviceBase[S]):
         retry: The retry policy for failed requests, or None for a single attempt.
         on_refusal: How to handle a batch that the device rejects. `"split"` isolates the rejected
             mappings and returns the others; `"raise"` raises the error.
-        context: The default context passed to codecs and included in events.
+        context: The default context passed to codecs and included in events. It is never exported,
+            because it may contain secrets.
         single_writes: Whether to write single values with function code 5 or 6 instead of 15 or 16.
         on_decode_error: How to handle a value that cannot be decoded. `"omit"` skips it and
             returns the others; `"raise"` raises the error.

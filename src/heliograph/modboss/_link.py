@@ -45,7 +45,8 @@ class Link(RequestQueue):
     Args:
         where: A transport, or your own client: a pymodbus client or any object that implements
             `Client`. The link neither connects nor closes your client. A pymodbus client does its
-            own retries after a timeout, so heliograph does not add any.
+            own retries after a timeout, so heliograph does not add any. On a shared line, create
+            it with `retries=0`, because each retry takes another timeout.
         message_spacing: Idle time in seconds before each request, measured from the end of the
             previous request or from connecting, for devices and adapters that need it. On an RTU
             line, the link always waits at least the inter-frame delay of 3.5 characters.

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Imports the registers of custom meters and chargers from evcc's `evcc.yaml`.
 
-The keys are documented on evcc's Modbus reference page.
+The keys are documented on evcc's Modbus reference page. The sentinels of encodings such as
+`int32nan` become missing values, not 0.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Imports Telegraf's `[[inputs.modbus]]` plugin, in all three of its configuration styles.
 
-The keys are described in the plugin's documentation.
+The keys are described in the plugin's documentation. Unlike in Telegraf, scaled integers keep their
+decimals.
 """
 
 from __future__ import annotations

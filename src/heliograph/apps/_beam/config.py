@@ -179,7 +179,10 @@ nodes:
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """The settings for one node. The configuration reference describes each attribute."""
+    """The settings for one node. The gateway file's reference describes each attribute.
+
+    An edited catalog applies from the node's next connection.
+    """
 
     name: str
     catalogs: tuple[str, ...] | None = None

@@ -28,7 +28,10 @@ _SECONDS_PER_HOUR: Final = 3600.0
 @set_module("heliograph.modboss")
 @dataclass(frozen=True, slots=True)
 class Ignore:
-    """Rules for dropping impossible readings of a value."""
+    """Rules for dropping impossible readings of a value.
+
+    An array is dropped as a whole, and values that are derived from a dropped reading are None.
+    """
 
     below: float | None = None
     """Values below this limit are impossible."""

@@ -32,7 +32,7 @@ class Part(IntegerBackedCodec[Any]):
     """A single bit as a boolean, or a range of bits as a number or enum name.
 
     A range is `(first, last)`, inclusive, where bit 0 is the least significant. Its value is
-    multiplied by `scale` before `offset` is added.
+    multiplied by `scale` before `offset` is added. `missing` is compared with the whole integer.
     """
 
     name = "bit"

@@ -30,6 +30,8 @@ class SunSpec(Schema):
 
     Its mappings list the names that a device might have. After the first read, the device's
     `schema` attribute lists the names that it actually has, with their addresses.
+
+    A raw point such as `103.W` keeps the device's own sign convention.
     """
 
     _device_type: Callable[[type[Any]], type[Any]]

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Home Assistant MQTT discovery: publishes, tracks and removes the retained discovery messages."""
+"""Home Assistant MQTT discovery: publishes, tracks and removes the retained discovery messages.
+
+The entities of a removed device remain if Home Assistant was offline at the time, or if the
+gateway's directory has moved.
+"""
 
 from __future__ import annotations
 

@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The MQTT offline buffer: stores readings on disk until the broker has acknowledged them."""
+"""The MQTT offline buffer: stores readings on disk until the broker has acknowledged them.
+
+Unlike OTLP data, a reading keeps the `time` that the clock showed, even if it wasn't set yet.
+"""
 
 from __future__ import annotations
 

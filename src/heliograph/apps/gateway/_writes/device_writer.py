@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Modbus requests with which the gateway writes values and reads them back."""
+"""The Modbus requests with which the gateway writes values and reads them back.
+
+A client's function 22 is forwarded as a read and a write, and 23 as function 16 and then a read.
+After exception 1 to function 5 or 6, the gateway resends its own writes with 15 or 16, but not
+forwarded ones. On a device without function 22, a changed bit relies on one reading of the others.
+"""
 
 from __future__ import annotations
 

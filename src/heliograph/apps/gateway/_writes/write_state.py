@@ -339,6 +339,10 @@ def plan_write(
 ) -> Plan:
     """Decide how to handle a client's write. Pass `current` to `settle` first.
 
+    With `for` or `max_per_day`, a repeated command to a readable register that resets itself is
+    skipped while the register still shows it. Other repeats within the settling time are sent, but
+    may be neither logged nor counted. Such a register needs `mode: w`.
+
     Raises:
         RefusedError: The value has reached its daily write limit.
     """
@@ -434,6 +438,10 @@ def mark_failed(
 
     A lease keeps its value and its expiry, and a new one gets the safe value. Because `value` is
     never the failed one, a release that ignores `failed` doesn't write it either.
+
+    A reading can only confirm the latest failed value, and may do so by coincidence. Until the
+    value has settled, another client's change goes unrecognized. The failed write may also have
+    restarted the device's timer, or left it unset.
     """
     if attempted.until and (point is None or not point.owes_safe_value):
         point = replace(attempted, value=attempted.safe, replaced=attempted.value, rounded=None)
