@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import gc
 import inspect
 import weakref
 from collections.abc import AsyncGenerator, Callable, Generator
@@ -517,14 +518,17 @@ def pass_through(function: Any) -> Any:
     return wrapper
 
 
+@functools.wraps(generator)
+def primed_generator(a: int) -> Generator[int, str, str]:
+    started = generator(a)
+    next(started)
+    return started
+
+
 @pytest.mark.parametrize(
     "function",
-    [
-        pass_through(pass_through(generator)),
-        pass_through(async_generator),
-        pass_through(contextlib.contextmanager(generator)),
-    ],
-    ids=["generator", "async generator", "wrapped contextmanager"],
+    [primed_generator, pass_through(contextlib.contextmanager(generator))],
+    ids=["started generator", "wrapped contextmanager"],
 )
 def test_decorator_warns_once_if_another_decorator_defers_the_body(
     decorator: Decorator, caplog: pytest.LogCaptureFixture, function: Any
@@ -560,20 +564,116 @@ def test_span_above_asynccontextmanager_covers_the_block(decorator, seen):
     assert suffixes(seen) == ["start", "stop"]
 
 
-def test_decorator_warns_if_another_decorator_returns_a_task(
-    decorator: Decorator, caplog: pytest.LogCaptureFixture
-) -> None:
-    start = functools.wraps(coroutine)(lambda number: asyncio.create_task(coroutine(number)))
+class TestWrapperThatReturnsAGenerator:
+    def test_span_ends_with_the_generator(self, decorator, seen, caplog):
+        running = decorator(pass_through(pass_through(generator)))(1)
 
-    async def main() -> None:
-        task = decorator(start)(1)
-        assert isinstance(task, asyncio.Task)
-        await task
+        assert running.__qualname__ == "generator"
+        assert next(running) == 1
+        assert suffixes(seen) == ["start"]
+        with pytest.raises(StopIteration, match="sent"):
+            running.send("sent")
+        assert suffixes(seen) == ["start", "stop"]
+        assert caplog.messages == []
 
-    asyncio.run(main())
+    def test_exception_of_the_generator_fails_the_span(self, decorator, seen):
+        running = decorator(pass_through(generator))(1)
+        next(running)
 
-    (message,) = caplog.messages
-    assert "directly above" in message
+        with pytest.raises(LookupError):
+            running.throw(LookupError())
+
+        assert suffixes(seen) == ["start", "exception"]
+
+    def test_span_ends_with_the_async_generator(self, decorator, seen):
+        async def main():
+            values = decorator(pass_through(async_generator))(1)
+            return [(value, suffixes(seen)) async for value in values]
+
+        assert asyncio.run(main()) == [(1, ["start"]), (2, ["start"])]
+        assert suffixes(seen) == ["start", "stop"]
+
+    def test_generator_that_is_discarded_unstarted_cancels_its_span(self, decorator, seen):
+        decorator(pass_through(generator))(1)
+
+        assert suffixes(seen) == ["start", "exception"]
+
+    def test_span_is_current_in_each_step_but_not_afterward(self, telemetry, decorator):
+        variable = ContextVar("variable", default="outside")
+        telemetry.attach("set", "a.b.start", lambda *_: variable.set("inside"))
+
+        @decorator
+        @pass_through
+        def steps():
+            while True:
+                yield variable.get()
+
+        running = steps()
+        assert variable.get() == "outside"
+        assert next(running) == Context().run(next, running) == "inside"
+        running.close()
+        assert variable.get() == "outside"
+
+    def test_generator_that_a_finished_coroutine_has_returned_is_left_alone(self, decorator, seen):
+        result = generator(1)
+
+        assert decorator(functools.wraps(coroutine)(lambda: result))() is result
+        assert suffixes(seen) == ["start", "stop"]
+
+
+class TestWrapperThatReturnsATask:
+    @staticmethod
+    def in_task(function):
+        return functools.wraps(function)(lambda *args: asyncio.create_task(function(*args)))
+
+    def test_span_ends_with_the_task(self, decorator, seen, caplog):
+        async def main():
+            task = decorator(self.in_task(coroutine))(1)
+            assert isinstance(task, asyncio.Task)
+            assert suffixes(seen) == ["start"]
+            assert await task == (1, "x")
+            assert suffixes(seen) == ["start", "stop"]
+
+        asyncio.run(main())
+        assert caplog.messages == []
+
+    def test_canceled_task_cancels_the_span(self, decorator, seen):
+        async def main():
+            decorator(self.in_task(coroutine))(1).cancel()
+
+        asyncio.run(main())
+        assert seen[1][1]["kind"] == "cancelled"
+
+    def test_exception_fails_the_span_and_asyncio_still_logs_it(self, decorator, seen, caplog):
+        async def fail():
+            raise LookupError
+
+        async def main():
+            await asyncio.wait([decorator(self.in_task(fail))()])
+
+        asyncio.run(main())
+        assert isinstance(seen.pop()[1]["reason"], LookupError)
+        gc.collect()
+        assert "never retrieved" in caplog.text
+
+    def test_cached_task_of_a_closed_loop_ends_the_span_immediately(self, decorator, seen):
+        with asyncio.Runner() as runner:
+            task = runner.get_loop().create_task(coroutine(1))
+            runner.get_loop().run_until_complete(task)
+
+        assert decorator(functools.wraps(coroutine)(lambda: task))() is task
+        assert suffixes(seen) == ["start", "stop"]
+
+    def test_function_that_only_starts_a_task_does_not_wait_for_it(self, decorator, seen):
+        async def work():
+            pass
+
+        async def main():
+            task = decorator(lambda: asyncio.create_task(work()))()
+            assert suffixes(seen) == ["start", "stop"]
+            await task
+
+        asyncio.run(main())
 
 
 def test_decorator_does_not_warn_if_another_decorator_runs_the_coroutine(

@@ -391,6 +391,32 @@ def test_decorator_above_a_wrapper_covers_the_coroutine(backend: Backend) -> Non
     backend.assert_recorded(Outcome({}, failed=True))
 
 
+def test_decorator_above_a_wrapper_covers_the_generator(backend: Backend) -> None:
+    def steps() -> Iterator[None]:
+        yield
+        raise OSError("closed")
+
+    running = backend.ship(wraps(steps)(lambda: steps()))()  # noqa: PLW0108 - the wrapper
+    next(running)
+    with pytest.raises(OSError, match="closed"):
+        Context().run(next, running)
+
+    backend.assert_recorded(Outcome({}, failed=True))
+
+
+def test_decorator_above_a_wrapper_covers_the_task(backend: Backend) -> None:
+    async def fail() -> None:
+        raise OSError("closed")
+
+    async def main() -> None:
+        await backend.ship(wraps(fail)(lambda: asyncio.create_task(fail())))()
+
+    with pytest.raises(OSError, match="closed"):
+        asyncio.run(main())
+
+    backend.assert_recorded(Outcome({}, failed=True))
+
+
 def test_decorator_above_contextmanager_covers_the_block(backend: Backend) -> None:
     @backend.ship
     @contextmanager

@@ -90,61 +90,113 @@ class _SpanVariables:
         return tokens
 
 
-class _PendingCoroutine:
-    """A coroutine that a synchronous wrapper has returned, and its open span."""
+class _PendingSpan:
+    """The open span of work that a synchronous wrapper has returned.
+
+    The work enters it when it starts, possibly in another context.
+    """
 
     def __init__(
-        self,
-        coroutine: abc.Coroutine[t.Any, t.Any, t.Any],
-        span: contextlib.ExitStack,
-        variables: _SpanVariables,
+        self, work: t.Any, span: contextlib.ExitStack, variables: _SpanVariables
     ) -> None:
-        self._coroutine = coroutine
+        self._work = work
         self._span = span
         self._variables = variables
         self._has_started = False
-        variables.withdraw()  # the caller may do other work before it awaits
+        variables.withdraw()  # the caller may do other work first
 
-    async def run(self) -> t.Any:
+    def __enter__(self) -> None:
         self._has_started = True
         self._variables.enter()
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
         try:
-            with self._span:
-                return await self._coroutine
+            if error is None:
+                self._span.close()
+            else:
+                self._span.__exit__(type(error), error, error.__traceback__)
         finally:
             self._variables.leave()
 
+    async def run_coroutine(self) -> t.Any:
+        with self:
+            return await self._work
+
+    def end_with_task(self, task: t.Any) -> None:
+        # `task.exception()` would keep asyncio from logging an unhandled exception.
+        error = getattr(task, "_exception", None)
+        self._end(_create_cancellation() if task.cancelled() else error)
+
+    def _end(self, error: BaseException | None) -> None:
+        self.__enter__()
+        self.__exit__(None, error, None)
+
     def __del__(self) -> None:
-        # If `run` is closed or canceled before it starts, none of its code runs.
+        # Work that is closed or canceled before it starts runs none of its code.
         if not self._has_started:
-            self._coroutine.close()
-            self._variables.enter()
-            # The work has not succeeded, because it has never run.
-            asyncio = sys.modules.get("asyncio")
-            kind = getattr(asyncio, "CancelledError", RuntimeError)
-            self._span.__exit__(kind, kind("the coroutine never started"), None)
-            self._variables.leave()
+            if self._work.__class__ is types.CoroutineType:
+                self._work.close()
+            self._end(_create_cancellation())
 
 
-def wrap_coroutine_wrapper(
-    call: abc.Callable[..., t.Any], open_span: abc.Callable[[], t.Any]
+def _create_cancellation() -> BaseException:
+    kind = getattr(sys.modules.get("asyncio"), "CancelledError", RuntimeError)
+    return kind("the work never finished")
+
+
+def extends_span(call: abc.Callable[..., t.Any], result: t.Any) -> bool:
+    """Return whether a wrapper's result is work that the span can follow."""
+    if type(result) is types.CoroutineType:
+        return True
+    if not hasattr(call, "__wrapped__"):
+        return False
+    if type(result) not in {types.GeneratorType, types.AsyncGeneratorType}:
+        return isinstance(result, getattr(sys.modules.get("asyncio"), "Future", ()))
+    import inspect  # slow to import
+
+    if type(result) is types.AsyncGeneratorType:
+        return inspect.isasyncgenfunction(inspect.unwrap(call))
+    # The replacement for a started or awaitable generator would be neither.
+    return (
+        inspect.isgeneratorfunction(inspect.unwrap(call))
+        and inspect.getgeneratorstate(result) == inspect.GEN_CREATED
+        and not inspect.isawaitable(result)
+    )
+
+
+def wrap_deferring_wrapper(
+    call: abc.Callable[..., t.Any],
+    open_span: abc.Callable[[], t.Any],
+    select: abc.Callable[..., t.Any] = tuple,
 ) -> abc.Callable[..., t.Any]:
-    """Wrap a synchronous function. A coroutine that it returns extends the span."""
+    """Wrap a synchronous function, whose result may extend the span."""
 
     def run_wrapper(*args: t.Any, **kwargs: t.Any) -> t.Any:
         variables = _SpanVariables()
         with contextlib.ExitStack() as stack:
             stack.enter_context(open_span())
             variables.find()
-            result = call(*args, **kwargs)
-            if type(result) is not types.CoroutineType:  # a task must remain a task
-                return result
-            coroutine = t.cast("t.Any", result)
-            pending = _PendingCoroutine(coroutine, stack.pop_all(), variables)
-            extended: t.Any = pending.run()
-            extended.__name__ = result.__name__
-            extended.__qualname__ = result.__qualname__
-            return extended
+            work = call(*args, **kwargs)
+            if not extends_span(call, work):
+                return work
+            pending = _PendingSpan(work, stack.pop_all(), variables)
+        kind = work.__class__
+        extended: t.Any
+        if kind is types.CoroutineType:
+            extended = pending.run_coroutine()
+        elif kind is types.GeneratorType:
+            extended = wrap_generator(lambda: work, lambda: pending, select)()
+        elif kind is types.AsyncGeneratorType:
+            extended = wrap_async_generator(lambda: work, lambda: pending, select)()
+        else:  # a task must remain a task
+            if work.done():  # its loop may be closed
+                pending.end_with_task(work)
+            else:
+                work.add_done_callback(pending.end_with_task)
+            return work
+        extended.__name__ = work.__name__
+        extended.__qualname__ = work.__qualname__
+        return extended
 
     return run_wrapper
 

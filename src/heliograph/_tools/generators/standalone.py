@@ -97,7 +97,7 @@ def _render_loaders() -> list[str]:
         "def _load_wrappers() -> Mapping[str, Any]:",
         _read_as_body(resumable_spans),
         "    return {",
-        '        "coroutine_wrapper": wrap_coroutine_wrapper,',
+        '        "deferring_wrapper": wrap_deferring_wrapper,',
         '        "generator": wrap_generator,',
         '        "async_generator": wrap_async_generator,',
         "    }\n\n",

@@ -400,8 +400,13 @@ def _decorate(function: Any, span: Span) -> Any:
             return wrap_resumable("async_generator")
         if inspect.isgeneratorfunction(candidate):
             return wrap_resumable("generator")
-    if is_coroutine_function(inspect.unwrap(function)):
-        return wrap_resumable("coroutine_wrapper")
+    for check in (
+        is_coroutine_function,
+        inspect.isgeneratorfunction,
+        inspect.isasyncgenfunction,
+    ):
+        if check(inspect.unwrap(function)):
+            return wrap_resumable("deferring_wrapper")
     return wraps(function)(run)
 
 
