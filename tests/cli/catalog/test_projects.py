@@ -233,17 +233,30 @@ def test_removed_project_is_a_breaking_change(run_cli: RunCli, repository: Path)
 
 
 @pytest.mark.medium
-@pytest.mark.parametrize(("directory", "is_new"), [("sales", True), ("bills", False)])
-def test_project_without_an_earlier_version_causes_a_warning(
-    run_cli: RunCli, repository: Path, monkeypatch: pytest.MonkeyPatch, directory: str, is_new: bool
-) -> None:
+@pytest.mark.parametrize("options", [[], ["--below", "."]], ids=["project", "below"])
+@pytest.mark.parametrize(
+    ("directory", "exit_code"), [("sales", ExitCode.UNREACHABLE), ("bills", ExitCode.OK)]
+)
+def test_project_that_may_have_moved_is_not_taken_for_a_new_one(
+    run_cli, repository, monkeypatch, options, directory, exit_code
+):
     (repository / "orders").rename(repository / "sales")
+    edit(repository / "sales" / "orders.yaml", "{order}", "{letter}")
     monkeypatch.chdir(repository / directory)
 
-    result = run_cli("catalog", "diff", "--against", "HEAD", "--json")
+    result = run_cli("catalog", "diff", "--against", "HEAD", *options)
 
-    assert result.exit_code == 0
-    assert ("--below" in result.stderr) == is_new
+    assert result.exit_code == exit_code
+    assert ("HEAD:orders/pyproject.toml" in result.stderr) == (directory == "sales")
+    assert ("--below" in result.stderr) == (directory == "sales")
+
+
+@pytest.mark.medium
+def test_new_project_passes(run_cli, repository, monkeypatch):
+    shutil.copytree(repository / "orders", repository / "sales")
+    monkeypatch.chdir(repository / "sales")
+
+    assert run_cli("catalog", "diff", "--against", "HEAD").exit_code == ExitCode.OK
 
 
 @pytest.mark.medium
@@ -400,6 +413,16 @@ def test_finding_about_shared_fields_is_reported_once(run_cli: RunCli, repositor
 
 
 @pytest.mark.medium
+def test_stale_rule_file_with_the_short_suffix_is_reported(run_cli, repository):
+    rules = 'alerts = "old.yml"'
+    edit(repository / "bills" / "pyproject.toml", 'python = "events.py"', rules)
+    run_cli("catalog", "generate", "--below", ".")
+    edit(repository / "bills" / "pyproject.toml", "old.yml", "new.yml")
+
+    assert "old.yml" in run_cli("catalog", "generate", "--below", ".").stderr
+
+
+@pytest.mark.medium
 def test_stale_files_of_a_removed_project_are_reported(run_cli: RunCli, repository: Path) -> None:
     for name in ("bills", "orders"):
         edit(repository / name / "pyproject.toml", '"events.py"', f'"../all/{name}.py"')
@@ -496,7 +519,7 @@ def test_unfetched_submodule_without_catalogs_is_ignored(run_cli: RunCli, reposi
 
 @pytest.mark.medium
 @pytest.mark.parametrize("options", [[], ["--json"]], ids=["text", "json"])
-def test_missing_merge_base_is_reported(run_cli, repository, options):
+def test_missing_merge_base_is_an_error(run_cli, repository, options):
     git(repository, "branch", "theirs")
     git(repository, "checkout", "-q", "--orphan", "feature")  # no common history, as if shallow
     commit(repository)
@@ -504,8 +527,10 @@ def test_missing_merge_base_is_reported(run_cli, repository, options):
 
     result = run_cli("catalog", "diff", "--below", ".", "--against", "theirs", *options)
 
-    assert result.exit_code == ExitCode.OK
-    assert "no merge base" in result.stderr
+    assert result.exit_code == ExitCode.UNREACHABLE
+    assert "--unshallow" in result.stderr
+    assert "theirs~0" in result.stderr
+    assert changes(run_cli, "theirs~0") == []
 
 
 @pytest.mark.medium

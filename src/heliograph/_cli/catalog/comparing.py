@@ -212,8 +212,15 @@ def _diff_against(projects: Sequence[Project], below: Path | None, commit: str) 
     reject_stale_references(now.values())
     comparison = _Comparison()
     with checkout_catalogs(commit, below or Path.cwd()) as checkout:
+        if checkout.lacks_merge_base:
+            reason = (
+                f"not compared: HEAD and {commit} have no merge base; in a shallow clone, run "
+                f"`git fetch --unshallow`, or pass {commit}~0 to compare with the branch's tip"
+            )
+            return _Comparison(errors=[reason])
         try:
             earlier_projects = _earlier_projects(checkout, projects, below)
+            _reject_moved_projects(checkout, projects, earlier_projects)
         except ProjectError as error:
             return _Comparison(errors=[f"not compared: {checkout.with_git_paths(str(error))}"])
         earlier, errors = _load_earlier(checkout, earlier_projects, files)
@@ -222,16 +229,6 @@ def _diff_against(projects: Sequence[Project], below: Path | None, commit: str) 
             for file, document in now.items()
             if checkout.map_path(file) not in errors
         }
-    if below is None and not earlier_projects:
-        comparison.warnings.append(
-            f"warning: {commit} has no project in this directory, so the project counts as new; if "
-            "it was moved, pass --below with the repository's root"
-        )
-    if checkout.lacks_merge_base:
-        comparison.warnings.append(
-            f"warning: HEAD and {commit} have no merge base, so later changes to {commit} appear "
-            "in reverse; in a shallow clone, run: git fetch --unshallow"
-        )
     for reason in errors.values():
         comparison.errors += f"not compared: {checkout.with_git_paths(reason)}".splitlines()
     # A catalog outside the repository is the same file on both sides, so it has no history.
@@ -272,6 +269,24 @@ def _earlier_projects(
         return project.find_below(directory) if directory.is_dir() else []
     earlier = [project.read_project(checkout.map_path(current.file)) for current in projects]
     return [settings for settings in earlier if settings is not None]
+
+
+def _reject_moved_projects(
+    checkout: Checkout, projects: Iterable[Project], earlier_projects: Iterable[Project]
+) -> None:
+    """Raise `ProjectError` if a project looks new while one that isn't compared has disappeared."""
+    from heliograph.catalog._discovery import project_settings as project
+
+    compared = {earlier.file.resolve() for earlier in earlier_projects}
+    if all(checkout.map_path(current.file) in compared for current in projects):
+        return
+    for earlier in project.find_below(checkout.directory):
+        file_now = checkout.root / earlier.file.relative_to(checkout.directory)
+        if earlier.file.resolve() not in compared and project.read_project(file_now) is None:
+            raise project.ProjectError(
+                f"the project in {earlier.file} may have moved here; pass --below with the "
+                "repository's root"
+            )
 
 
 def _load_earlier(
