@@ -19,7 +19,7 @@ pytest loads it whenever heliograph is installed, but it does nothing until you 
 
 The plugin observes the default dispatcher in every thread. An event is attributed to the test that
 is running, including its fixtures. A violation outside any test, such as on import, or in a test
-that is skipped, fails the run.
+that is skipped, fails the run. So does one in the setup or teardown of an `xfail` test.
 """
 
 from __future__ import annotations
@@ -174,6 +174,7 @@ class _SessionPlugin:
 
     *   the observer's `outside` findings, which it uses while no test is running;
     *   a phase that turns out to be skipped, by way of `_last_phase`;
+    *   the setup and teardown of an `xfail` test, in the same way;
     *   `current`, if events arrive after a test's last phase;
     *   pytest-xdist workers, each of which sends its `_outside` to the controller.
     """
@@ -189,6 +190,7 @@ class _SessionPlugin:
         self._new_findings: Callable[[], Findings] = Findings
         self._outside = Findings()
         self._last_phase = Findings()  # kept until pytest has created the phase's report
+        self._from_setup: set[object] = set()  # the findings that the call phase has inherited
         self._errors: list[str] = []
         self._coverage: Coverage | None = None
         self._worker_catalogs: dict[str, dict[str, Any]] = {}  # of standalone modules, by name
@@ -229,6 +231,8 @@ class _SessionPlugin:
 
     @_hook_wrapper
     def pytest_runtest_call(self, item: pytest.Item) -> Generator[None]:
+        assert self._observer.current is not None  # every phase runs inside pytest_runtest_protocol
+        self._from_setup = set(self._observer.current.counts)
         yield from self._run_phase(item, "call")
 
     @_hook_wrapper
@@ -239,9 +243,11 @@ class _SessionPlugin:
     def pytest_runtest_makereport(self) -> Generator[None, pytest.TestReport, pytest.TestReport]:
         report = yield
         # A skipped test can't fail, and a shared fixture that it has set up doesn't run again.
-        phase_findings = self._last_phase.take()
-        if report.skipped and not hasattr(report, "wasxfail"):
-            self._outside.merge(phase_findings.counts)
+        counts = self._last_phase.take().counts
+        if report.when == "call" and hasattr(report, "wasxfail"):  # only the test itself may fail
+            counts = {finding: counts[finding] for finding in counts if finding in self._from_setup}
+        if report.skipped:
+            self._outside.merge(counts)
         return report
 
     def _run_phase(self, item: pytest.Item, when: str) -> Generator[None]:
