@@ -237,6 +237,18 @@ def test_next_request_replaces_an_inherited_block_that_has_ended(block: Block) -
     assert connection.run(handle_next_request) == {"worker"}
 
 
+def test_task_that_outlives_a_block_keeps_its_fields_in_a_block_with_other_names() -> None:
+    with bind():
+        bind(tenant="acme")
+        task = contextvars.copy_context()
+
+    def work() -> Mapping[str, Any]:
+        with bind(job="mail"):
+            return bound()
+
+    assert task.run(work) == {"tenant": "acme", "job": "mail"}
+
+
 def test_extract_block_leaves_open_blocks_and_drops_finished_ones() -> None:
     with extract():
         bind(tenant="acme")

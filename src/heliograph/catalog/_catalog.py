@@ -168,7 +168,7 @@ class Catalog:
 
         Args:
             handler_id: Any hashable value that is unique within the dispatcher.
-            patterns: One or more patterns or handles, as for `select`.
+            patterns: One or more patterns or handles, as for `select`. There is no `{a,b}` syntax.
             handler: Called as `handler(event, measurements, metadata, config)`.
             config: Passed to the handler unchanged.
             on_failure: See `heliograph.attach`.

@@ -210,7 +210,10 @@ class Schedule:
     keep: tuple[Condition, ...] = ()
     """The values that name the job, one for each field."""
     retired: tuple[tuple[str, tuple[str, ...]], ...] = ()
-    """Labels of services, each with the values that no longer run the job."""
+    """Labels of services, each with the values that no longer run the job.
+
+    For metrics that are pushed to VictoriaMetrics, a service's label is `service_name`.
+    """
     severity: str = "warning"
     labels: tuple[tuple[str, str], ...] = ()
     """Additional labels for routing."""

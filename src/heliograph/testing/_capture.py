@@ -81,7 +81,8 @@ class Captured(Sequence[Snapshot]):
 
     In a pattern, `*` matches one segment and `**` any number of segments. Expected measurements
     and metadata may omit keys. An expected value matches if it is equal to the actual value, or if
-    it is a class of that value, as in `{"reason": TimeoutError}`.
+    it is a class of that value, as in `{"reason": TimeoutError}`. Values are compared as they were
+    emitted, so a tuple doesn't equal a list.
 
     A handle can replace any pattern. A span's handle or name matches the span's three events. Where
     one event is expected, it stands for `stop`, so the span must have ended without an exception.
