@@ -71,7 +71,7 @@ def test_invalid_values_are_counted_as_skipped(workers: Workers | None) -> None:
     add = aggregate.recorder(define_metric())
     for value in ("a", -1, float("nan")):
         add(value)  # type: ignore[arg-type]
-    add(1, {"a": b"\xff", "b": "c"})
+    add(1, {"a": float("nan"), "b": "c"})
     add(1, {"a": object(), "b": "c"})
 
     name = "shop.orders"
