@@ -17,6 +17,7 @@ import pytest
 
 from heliograph.apps.gateway._cluster.device_assignment import owner
 from heliograph.partisan import CausalConfig
+from heliograph.partisan._protocol import stream_indexes
 from tests.apps.gateway.fleet import GATEWAY_NAMES, Fleet
 from tests.released.releases import RECORDS_DIR, ROOT, Release
 from tests.support.cluster import FAST_TIMERS, make_node
@@ -180,6 +181,33 @@ def test_full_inbox_of_the_old_node_gets_every_message_despite_a_restart(old_sou
                 await drain(node)
                 await fill(node)
                 await drain(node)
+
+    asyncio.run(main())
+
+
+def test_old_node_gets_every_message_once_while_stream_indexes_are_reused(old_source, monkeypatch):
+    index_count = 30
+    monkeypatch.setattr(stream_indexes, "MAX_STREAM_INDEX", index_count)
+    monkeypatch.setattr(stream_indexes, "_MIN_HISTORY", 1)
+    protocol = replace(FAST_TIMERS, delivery=replace(FAST_TIMERS.delivery, incoming_streams=4))
+    program = OLD_NODE.replace(
+        "ProtocolConfig(", "ProtocolConfig(delivery=DeliveryConfig(incoming_streams=4), "
+    ).replace("CausalConfig, Node", "CausalConfig, DeliveryConfig, Node")
+
+    async def main():
+        address = f"127.0.0.1:{free_port()}"
+        async with (
+            old_node(old_source, address, program),
+            make_node("new", protocol=protocol) as node,
+        ):
+            await node.sync_join(OLD_NAME, address)
+            for round_number in range(4 * index_count):  # each one overfills the inbox
+                numbers = list(range(10 * round_number, 10 * round_number + 10))
+                for number in numbers:
+                    await node.send(OLD_NAME, "backlog", (number,), ack=True)
+                assert await node.call(OLD_NAME, "test", "consume", [10]) == numbers
+                assert await node.flush(timeout=WAIT_TIMEOUT_S) == 0
+            assert node._core.delivery._indexes._reserved is not None
 
     asyncio.run(main())
 

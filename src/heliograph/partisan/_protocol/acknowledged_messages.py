@@ -86,7 +86,8 @@ class DeliveryConfig(Timed):
     reorder_buffer_bytes: int = 64 * 1024 * 1024
     """Maximum size of that buffer, which a single message may exceed; twice the send window."""
     incoming_streams: int = 4_096
-    """Maximum number of incoming streams per peer. Closed and old streams are evicted."""
+    """Maximum number of incoming streams per peer. Closed and old streams are evicted. If you raise
+    it, do so on all nodes, because senders reuse the numbers of evicted streams."""
     incoming_sources: int = 4_096
     """Maximum number of peers with incoming streams. Peers that have left are evicted."""
     max_per_name_streams: int = 1_024
@@ -110,7 +111,7 @@ def _total_size(entries: Iterable[Entry[Any]]) -> int:
 
 
 class _UnreadMessages(Generic[_T]):
-    """Acknowledged messages that the peer's application has not read yet, oldest first.
+    """Acknowledged messages that the peer's application has not read yet, by message number.
 
     These messages would be lost if the peer crashed, so the sender retains them until it gets a
     read receipt, and resends them to the peer's next incarnation. The capacity of the peer's
@@ -121,7 +122,7 @@ class _UnreadMessages(Generic[_T]):
 
     def __init__(self) -> None:
         self._entries: list[Entry[_T]] = []
-        self._numbers: list[int] = []  # ascending, because a renumbered stream gets a higher base
+        self._numbers: list[int] = []  # ascending
 
     def __len__(self) -> int:
         """Return the number of retained messages."""
@@ -132,8 +133,13 @@ class _UnreadMessages(Generic[_T]):
 
     def add(self, first_number: int, entries: list[Entry[_T]]) -> None:
         """Retain the consecutive messages that an acknowledgment covered."""
-        self._entries += entries
-        self._numbers += range(first_number, first_number + len(entries))
+        start = bisect_left(self._numbers, first_number)  # a reused stream index can be lower
+        self._entries[start:start] = entries
+        self._numbers[start:start] = range(first_number, first_number + len(entries))
+
+    def numbers(self) -> Iterator[int]:
+        """Iterate over the numbers of the retained messages."""
+        return iter(self._numbers)
 
     def discard(self, first_number: int, last_number: int) -> None:
         """Discard an inclusive range of messages."""
@@ -472,6 +478,7 @@ class OutgoingStream(Generic[_T]):
         """Renumber the unacknowledged messages from `base`, so that they form a new stream."""
         self._replace_window(list(self.entries()), 1)
         self.base = base
+        self._last_read_number = 0
         self.cumulative = cumulative
         self.refused = False
 

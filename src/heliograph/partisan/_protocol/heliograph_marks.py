@@ -19,8 +19,7 @@ The top two bits of the stream field tell the receiver that it may refuse a mess
 sender then retries, and whether it may withhold acknowledgments while an inbox is full. See
 `streams_by_peer`.
 
-A node uses a new stream index for each refusal, and can't reuse one that a receiver may remember,
-so it must be restarted after about 4 million of them.
+A node uses a new stream index for each refusal, so it eventually reuses them; see `stream_indexes`.
 
 The incarnation is random on each start, so message numbers stay unique across restarts. Erlang
 nodes count from 0 and never reach numbers this large.
@@ -53,7 +52,7 @@ _REJOIN_COUNT_BITS: Final = 8
 # Always set, because nodes of 0.11.0 check it.
 _REFUSABLE_FLAG: Final = 1 << (_STREAM_BITS - 1)
 _PER_NAME_FLAG: Final = 1 << (_STREAM_BITS - 2)
-_MAX_STREAM_INDEX: Final = _PER_NAME_FLAG - 1
+MAX_STREAM_INDEX: Final = _PER_NAME_FLAG - 1
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,16 +76,9 @@ class Identity:
         """Return the base message number of a stream, to which sequence numbers are added.
 
         Args:
-            index: The stream's index, starting at 1.
+            index: The stream's index, from 1 to `MAX_STREAM_INDEX`.
             per_name: Whether this is a per-name stream.
-
-        Raises:
-            OverflowError: The incarnation has used all of its 4,194,303 streams.
         """
-        if index > _MAX_STREAM_INDEX:
-            raise OverflowError(
-                f"stream {index} of {_MAX_STREAM_INDEX}: restart the node for new ones"
-            )
         index |= _REFUSABLE_FLAG | (_PER_NAME_FLAG if per_name else 0)
         return _MESSAGE_MARK | ((self.incarnation << _STREAM_BITS | index) << SEQUENCE_BITS)
 
@@ -174,6 +166,11 @@ def request_number(tag: Term) -> int:
 def has_per_name_stream(number: int) -> bool:
     """Return whether the message belongs to a per-name stream."""
     return bool(number >> SEQUENCE_BITS & _PER_NAME_FLAG)
+
+
+def read_stream_index(number: int) -> int:
+    """Return the index of a message number's stream."""
+    return number >> SEQUENCE_BITS & MAX_STREAM_INDEX
 
 
 def stream_key(number: int) -> int:

@@ -51,6 +51,7 @@ from heliograph.partisan._protocol.heliograph_marks import (
     stream_key,
 )
 from heliograph.partisan._protocol.ledger import Ledger
+from heliograph.partisan._protocol.stream_indexes import StreamIndexes
 from heliograph.partisan.wire import Atom
 
 __all__ = [
@@ -94,8 +95,8 @@ class Delivery(Generic[_T]):
         "_incarnations",
         "_incoming",
         "_incoming_keys",
+        "_indexes",
         "_ledgers",
-        "_next_stream_id",
         "_outgoing_by_key",
         "_pending_acks",
         "_serials",
@@ -109,7 +110,7 @@ class Delivery(Generic[_T]):
     def __init__(self, identity: Identity, config: DeliveryConfig | None = None) -> None:
         self._identity = identity
         self._config = config if config is not None else DeliveryConfig()
-        self._next_stream_id = 1
+        self._indexes = StreamIndexes(self._config.incoming_streams, self._numbers_in_use)
         self._serials = itertools.count()
         self._ledgers: dict[Atom, dict[Atom, Ledger[_T]]] = {}  # by peer and channel
         self._cleared_ledgers: dict[tuple[Atom, Atom], Ledger[_T]] = {}  # oldest first
@@ -225,6 +226,9 @@ class Delivery(Generic[_T]):
         per_name = self._assign_per_name_stream(stream, name)
         refused = [entry for entry in stream.entries() if self.name_of(entry.payload) == name]
         stream.move_matching(lambda payload: self.name_of(payload) == name, per_name, now)
+        incarnation = self._incarnations[stream.peer]
+        assert incarnation is not None  # the stream is cumulative
+        self._indexes.record_refused(incarnation, stream.base)
         self._renumber(stream, cumulative=True)
         if per_name is None:
             self._count_drops(stream.peer, refused)
@@ -294,6 +298,10 @@ class Delivery(Generic[_T]):
         self._incarnations[peer] = incarnation
         if previous == incarnation:
             return False
+        # Streams from before the first identification may have reached this same incarnation.
+        self._abandon_streams(peer, incarnation if previous is None else previous)
+        if incarnation is not None:
+            self._indexes.record_connected(incarnation)
         streams = self.streams_to(peer)
         for stream in streams:
             if stream.shared is None:
@@ -301,6 +309,11 @@ class Delivery(Generic[_T]):
         for stream in streams:
             self._renumber(stream, cumulative=incarnation is not None)
         return True
+
+    def _abandon_streams(self, peer: Atom, incarnation: int | None) -> None:
+        bases = [stream.base for stream in self.streams_to(peer)]
+        if incarnation is not None:  # an Erlang node keeps no stream state
+            self._indexes.record_abandoned(incarnation, bases)
 
     def incarnation_of(self, peer: Atom) -> int | None:
         """Return a peer's incarnation, or None if it is an Erlang node or not known yet."""
@@ -312,7 +325,7 @@ class Delivery(Generic[_T]):
         Incoming streams are retained until other peers need the capacity, so they can resume if
         the same incarnation returns.
         """
-        self._incarnations.pop(peer, None)
+        self._abandon_streams(peer, self._incarnations.pop(peer, None))
         dropped: dict[Atom, list[_T]] = {}
         for ledger in self.ledgers(peer):
             key = (peer, ledger.channel)
@@ -434,6 +447,10 @@ class Delivery(Generic[_T]):
         return True
 
     def _new_base(self, *, per_name: bool = False) -> int:
-        base = self._identity.stream(self._next_stream_id, per_name=per_name)
-        self._next_stream_id += 1
-        return base
+        return self._identity.stream(self._indexes.allocate(), per_name=per_name)
+
+    def _numbers_in_use(self) -> Iterator[int]:
+        for stream in self._outgoing_by_key.values():
+            yield stream.base
+            if stream.unread is not None:  # their receipts carry the numbers of earlier streams
+                yield from stream.unread.numbers()
