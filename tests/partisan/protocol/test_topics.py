@@ -59,7 +59,7 @@ class RecordingNode(TreesDriver, topics.Listener):
     def deliver(self, topic, encoded, message_id, stamp):
         self.delivered.append(decode(encoded))
 
-    def missed(self, topic, missed):
+    def missed(self, topic, missed, first):
         self.gaps.append(missed.total)
 
     def paused_channels(self):
@@ -103,6 +103,16 @@ def test_stream_with_too_many_holes_reports_the_oldest(monkeypatch):
 
     assert node.gaps == [2]
     assert not node.topics.is_repairing
+
+
+def test_gap_of_several_abandoned_holes_starts_at_the_first(monkeypatch):
+    monkeypatch.setattr(broadcast_streams, "_MAX_RANGES", 2)
+    stream = broadcast_streams.Stream(stamp(1), started=0)
+
+    for sequence in (1, 4, 6, 8):
+        stream.add(sequence)
+
+    assert stream.gap_start == 2
 
 
 def test_missing_message_is_requested_from_heliograph_nodes_and_delivered_even_after_the_gap():

@@ -37,7 +37,7 @@ class Subscriber(Listener):
         assert message["topic"] == topic
         self.received.append(message["number"])
 
-    def missed(self, topic, missed):
+    def missed(self, topic, missed, first):
         self.gaps[topic].append((self.network.now, missed.total))
 
 

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import threading
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
 from dataclasses import dataclass
 from itertools import islice
@@ -482,7 +482,7 @@ class TopicInbox(Inbox):
         since: The node's uptime in nanoseconds before which messages count as replayed.
     """
 
-    __slots__ = ("_stamps", "replays", "reports_gaps", "since")
+    __slots__ = ("_gap_starts", "_stamps", "replays", "reports_gaps", "since")
     dropped: int
 
     def configure(self, *, gaps: bool, replay: bool | None, since: int) -> None:
@@ -491,6 +491,7 @@ class TopicInbox(Inbox):
         self.replays: bool | None = replay
         self.since: int = since
         self._stamps: deque[Stamp | None] = deque()  # of at least the unread messages
+        self._gap_starts: dict[tuple[bytes, int], Stamp] = {}  # of the latest gap, by stream
 
     @property
     def is_full(self) -> bool:
@@ -506,6 +507,9 @@ class TopicInbox(Inbox):
                 unread_gap = self._take_gap()
                 dropped_before = self.dropped
                 is_queued = self._put(message)
+                if self.dropped > dropped_before:
+                    # The stamps still end with the message that precedes this one.
+                    self._add_to_gap([self._stamps[-len(self._items)] if is_queued else stamp])
                 self._put_gap(unread_gap + self.dropped - dropped_before)
         if is_queued:
             stamps = self._stamps
@@ -514,21 +518,34 @@ class TopicInbox(Inbox):
                 stamps.popleft()
 
     def unread_stamps(self) -> list[Stamp]:
-        """Return the stamps of the unread messages that have one."""
-        unread_count = sum(type(item) is not Gap for item in self._items.copy())
-        return [stamp for stamp in islice(reversed(self._stamps), unread_count) if stamp]
+        """Return the stamps of the unread messages that have one, and an unread gap's starts."""
+        items = self._items.copy()
+        unread_count = sum(type(item) is not Gap for item in items)
+        stamps = [stamp for stamp in islice(reversed(self._stamps), unread_count) if stamp]
+        if unread_count < len(items):
+            stamps += self._gap_starts.values()
+        return stamps
 
-    def count_missed(self, count: int) -> None:
-        """Count messages that never reached this node."""
+    def count_missed(self, count: int, starts: Iterable[Stamp] = ()) -> None:
+        """Count messages that never reached this node, given the first one in each stream."""
         self.dropped += count
         if self.reports_gaps:
             with self._lock:
-                self._put_gap(self._take_gap() + count)
+                unread_gap = self._take_gap()
+                self._add_to_gap(starts)
+                self._put_gap(unread_gap + count)
+
+    def _add_to_gap(self, stamps: Iterable[Stamp | None]) -> None:
+        for stamp in filter(None, stamps):
+            key = stamp.incarnation, stamp.began
+            if stamp.sequence <= self._gap_starts.get(key, stamp).sequence:
+                self._gap_starts[key] = stamp
 
     def _take_gap(self) -> int:
         """Remove the unread gap and return its count, or return 0 if there is none."""
         if self._items and type(self._items[0]) is Gap:
             return int(self._items.popleft().count)
+        self._gap_starts.clear()
         return 0
 
     def _put_gap(self, count: int) -> None:

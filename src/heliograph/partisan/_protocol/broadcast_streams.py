@@ -134,6 +134,7 @@ class Stream:
         changed: The monotonic time at which `head` was set.
         touched: The monotonic time at which any node last mentioned the stream.
         evicted: The latest message that was evicted from the cache, and its arrival time.
+        gap_start: The sequence number at which the latest gap begins.
     """
 
     __slots__ = (
@@ -146,6 +147,7 @@ class Stream:
         "_unreported_count",
         "changed",
         "evicted",
+        "gap_start",
         "head",
         "head_id",
         "touched",
@@ -157,6 +159,7 @@ class Stream:
         self.changed: int = 0
         self.touched: int = 0
         self.evicted: tuple[Stamp, int] | None = None
+        self.gap_start: int = 0
         self._started = started
         self._received = _SequenceSet()
         self._round = _RepairRound()
@@ -203,6 +206,8 @@ class Stream:
         if self._received.range_count > _MAX_RANGES:
             hole = self._received.fill_oldest_hole()
             first_unreported = max(hole.start, self._last_reported + 1)
+            if not self._unreported_count:
+                self.gap_start = first_unreported
             self._unreported_count += max(0, hole.stop - first_unreported)
 
     def _expect_from(self, sequence: int) -> None:
@@ -275,6 +280,7 @@ class Stream:
         """Stop expecting the round's missing messages, and return the gap."""
         first_since_start = max(self._first_awaited, self._last_before_start + 1)
         holes_since_start = self._received.holes(first_since_start, self._round.last_sequence)
+        self.gap_start = self.first_missing
         self._last_reported = self._round.last_sequence
         return Missed(self._round.missing_count, _count_messages(holes_since_start))
 

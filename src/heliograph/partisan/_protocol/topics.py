@@ -55,7 +55,7 @@ class Listener:
     def deliver(self, topic: Atom, encoded: bytes, message_id: Term, stamp: Stamp | None) -> None:
         """Handle a new message from another node. `stamp` is None for a foreign ID."""
 
-    def missed(self, topic: Atom, missed: Missed) -> None:
+    def missed(self, topic: Atom, missed: Missed, first: Stamp) -> None:
         """Handle a gap."""
 
     def resume(self, topic: Atom) -> None:
@@ -585,7 +585,7 @@ class Topics:
             if stream.is_complete:
                 del self._repairs[stream]
             if isinstance(step, Missed):
-                self.listener.missed(name, step)
+                self.listener.missed(name, step, stream.head._replace(sequence=stream.gap_start))
             elif step is not None:
                 requests.append((name, step))
         return requests

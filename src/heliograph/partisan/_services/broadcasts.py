@@ -80,6 +80,8 @@ class Broadcasts(Listener):
         self._trees: Trees
         self._closing = False
         self._closed_topics: RecentlyClosed[_ClosedTopic] = RecentlyClosed()
+        # The subscriptions that closed while their topic had others; see `_slot_key`.
+        self._closed_early: RecentlyClosed[_ClosedTopic] = RecentlyClosed()
 
     def begin(self, runtime: Runtime, trees: Trees) -> None:
         """Register the handlers and subscriptions with the protocol when the node starts."""
@@ -130,6 +132,8 @@ class Broadcasts(Listener):
             on_drop=self._reporter.inbox_full,
             on_close=self._unsubscribe,
         )
+        if replay is not False and not self._closing:
+            self._closed_early.discard(_slot_key(atom, self._inboxes.get(atom, [])))
         self._inboxes.setdefault(atom, []).append(inbox)
         self._channels[atom] = (
             name_to_atom(channel) if channel else self._channels.get(atom, UNDEFINED)
@@ -184,7 +188,7 @@ class Broadcasts(Listener):
             for entry in entries:
                 self._put(inbox, entry.encoded, entry.id, entry.stamp)
         if missed:
-            inbox.count_missed(missed)
+            inbox.count_missed(missed, _first_unread(topics.predecessor, name, snapshot))
             self._reporter.gap(name, missed)
 
     def inboxes(self) -> list[Inbox]:
@@ -195,6 +199,7 @@ class Broadcasts(Listener):
         """Close all current and future subscriptions, because the node is shutting down."""
         self._closing = True
         self._closed_topics.stop_expiring()
+        self._closed_early.stop_expiring()
         for topic, inboxes in self._inboxes.items():
             self._remember_closed(topic, inboxes)
         for inbox in self.inboxes():
@@ -202,9 +207,14 @@ class Broadcasts(Listener):
 
     def _remember_closed(self, topic: Atom, inboxes: list[TopicInbox]) -> None:
         if self._runtime is not None:
-            resumable = sum(inbox.replays is not False for inbox in inboxes)
-            positions = self._trees.topics.positions(topic, resumable)
+            positions = self._trees.topics.positions(topic, _count_resumable(inboxes))
             self._closed_topics.add(topic, _ClosedTopic(inboxes.copy(), positions))
+
+    def _remember_closed_early(self, topic: Atom, remaining: list[TopicInbox]) -> None:
+        (inbox,) = set(self._inboxes[topic]).difference(remaining)
+        if inbox.replays is not False:
+            positions = self._trees.topics.positions(topic, _count_resumable(remaining) + 1)
+            self._closed_early.add(_slot_key(topic, remaining), _ClosedTopic([inbox], positions))
 
     def recent_inboxes(self) -> list[Inbox]:
         """Return the open inboxes, and the closed ones that the application may still read."""
@@ -217,7 +227,16 @@ class Broadcasts(Listener):
         for topic, inboxes in self._inboxes.items():
             self._remember_closed(topic, inboxes)
         positions = ReadPositions()
-        for closed_topic in self._closed_topics.values():
+        for closed_topic in self._closed_early.values():
+            topic = name_to_atom(closed_topic.inboxes[0].name)
+            if (state := self._trees.topics.get(topic)) is not None:
+                # The other subscriptions have positions in the streams that have begun since.
+                for stamp in _first_unread(closed_topic.positions, topic, state.snapshot()):
+                    positions.add(topic, stamp)
+        # The last default of a topic applies, and the earliest one counts the most subscriptions.
+        for closed_topic in chain(
+            self._closed_topics.values(), reversed(self._closed_early.values())
+        ):
             for topic, stamp in closed_topic.positions:
                 positions.add(topic, stamp)
             for inbox in closed_topic.inboxes:
@@ -246,6 +265,8 @@ class Broadcasts(Listener):
         topic = name_to_atom(inbox.name)
         remaining = [other for other in self._inboxes[topic] if other is not inbox]
         if remaining:
+            if self._runtime is not None and not self._closing:
+                self._remember_closed_early(topic, remaining)
             self._inboxes[topic] = remaining
             return
         if not self._closing:
@@ -273,14 +294,14 @@ class Broadcasts(Listener):
             message = Traced(message, _decode_context(context), None)
         inbox.deliver(message, stamp)
 
-    def missed(self, topic: Atom, missed: Missed) -> None:
+    def missed(self, topic: Atom, missed: Missed, first: Stamp) -> None:
         """Report a gap to the subscribers that it affects."""
         counts = {
             inbox: missed.since_start if inbox.replays is False else missed.total
             for inbox in self._inboxes.get(topic, ())
         }
         for inbox, count in counts.items():
-            inbox.count_missed(count)
+            inbox.count_missed(count, [first] if count else [])
         if any(counts.values()):
             self._reporter.gap(topic, max(counts.values()))
 
@@ -357,6 +378,24 @@ class Broadcasts(Listener):
             inbox = self._just_filled.pop()
             if inbox.is_full:
                 link.hold_for(inbox)
+
+
+def _count_resumable(inboxes: list[TopicInbox]) -> int:
+    return sum(inbox.replays is not False for inbox in inboxes)
+
+
+def _slot_key(topic: Atom, others: list[TopicInbox]) -> str:
+    """Return a key under which a new subscription takes the place of the one that closed last."""
+    return f"{_count_resumable(others)}:{topic}"
+
+
+def _first_unread(positions: ReadPositions, topic: Atom, snapshot: Snapshot) -> list[Stamp]:
+    """Return the known positions in the streams of a snapshot."""
+    return [
+        progress.head._replace(kind=POSITION, sequence=first)
+        for progress in snapshot.values()
+        if (first := positions.first_unread(topic, progress.head))
+    ]
 
 
 def _encode_context() -> bytes:
