@@ -134,6 +134,22 @@ async def test_stopped_node_clears_its_gauges_and_emits_no_more():
     assert events.names == []
 
 
+@pytest.mark.parametrize("is_polled", [False, True])
+@virtual_time
+async def test_stopped_node_reports_no_neighbors(is_polled):
+    with all_metrics() as aggregate:
+        async with Poller(period=1) as poller:
+            async with cluster("a", "b", manager=HyParView()) as nodes:
+                if is_polled:
+                    for node in nodes:
+                        node.poll_with(poller)
+                await wait_for_reports()
+                assert set(series(aggregate, NEIGHBORS).values()) == {1}
+            await wait_for_reports()
+
+    assert set(series(aggregate, NEIGHBORS).values()) == {0}
+
+
 @pytest.mark.parametrize("method", ["register", "subscribe"])
 @virtual_time
 async def test_series_of_an_inbox_is_zero_when_empty_and_ends_when_closed(method):

@@ -49,19 +49,26 @@ _TOTALS: Final = (
 """Cumulative totals, which must not be reset to 0 when a peer leaves."""
 _ZERO_WHEN_STOPPED: Final = (
     events.CONNECTION_CONNECTIONS,
+    events.CONNECTION_MONITORS,
     events.CONNECTION_OUTSTANDING,
     events.CONNECTION_OWNERS,
     events.CONNECTION_PAUSED,
     events.DETECTION_HEALTH,
     events.INBOX_DEPTH,
     events.INBOX_IDLE,
+    events.MEMBERSHIP_PEER_RECENT_DOWNS,
+    events.MEMBERSHIP_VIEW,
+    events.PLUMTREE_BROADCAST_ALL_MEMBERS,
+    events.PLUMTREE_BROADCAST_LAZY_SETS,
+    events.PLUMTREE_BROADCAST_NEWEAGERS,
     events.PLUMTREE_BROADCAST_OUTSTANDING,
     events.QUEUE_UNACKNOWLEDGED_COUNT,
     events.QUEUE_UNACKNOWLEDGED_BYTES,
     events.QUEUE_UNDELIVERED_COUNT,
     events.QUEUE_UNDELIVERED_BYTES,
 )
-"""Gauges whose last value would otherwise outlive the node, and could keep an alert firing."""
+"""Gauges whose last value would otherwise outlive the node, and could keep an alert firing, or
+hide that the node has lost its neighbors."""
 _REPORTED_ON_CHANGE: Final = {events.MEMBERSHIP_MEMBERS, events.MEMBERSHIP_PEER_REACHABILITY}
 """Gauges that the node's timer doesn't repeat, because handlers may take each one for a change."""
 
