@@ -133,7 +133,8 @@ class Node:
         workers: A local directory through which the worker processes of one server find each
             other. Each node's name gets a unique number, so `web@host` becomes `web-1@host`.
             Entering the node waits until it is connected to the running workers. Without
-            `discovery`, the manager defaults to `Static`. Not available on Windows.
+            `discovery`, the manager defaults to `Static`. The directory must not be deleted
+            while workers run. Not available on Windows.
         trace: What carries the trace context and baggage to other heliograph nodes. By default,
             calls and requests do. True also traces messages and broadcasts, with a span for each,
             and False sends no context.
@@ -615,6 +616,10 @@ class Node:
         Messages are deduplicated, whichever path they take. A topic can have several inboxes, each
         of which gets its own copy of every message. You can subscribe before entering the node.
 
+        After a graceful restart, as many subscriptions resume as the predecessor had, including
+        those that it closed in its last minute. They all resume at the earliest unread message. One
+        that opens over five minutes after the node's start gets a `Gap` instead of that backlog.
+
         Args:
             name: The topic. On an Erlang node, this is the handler's module name.
             channel: The channel on which this node forwards the topic, or None for the default.
@@ -938,6 +943,9 @@ class BlockingNode(LoopThread):
     The node runs in a background event loop thread. Each method blocks, and takes the same
     arguments and raises the same exceptions as its counterpart in `Node`. When the `with` block
     exits, calls that are still blocked raise `NodeClosedError`, and iteration over inboxes stops.
+
+    `send`, `try_send` and `broadcast` may return before the node's thread has the message, so call
+    `flush` before `os._exit`.
 
     Attributes:
         node: The underlying `Node`. Use `run` to call its other methods.

@@ -63,6 +63,10 @@ down. The oldest is evicted."""
 class DetectionConfig(Timed):
     """Failure detector settings. Times are `timedelta` or nanoseconds.
 
+    The detector is based on Lifeguard: any traffic clears a suspicion, and an overloaded node waits
+    longer. A healthy node detects a failure within 1.25 times `idle_timeout`, plus `ping_timeout`
+    and the suspicion.
+
     Raises:
         ValueError: A value is out of range.
     """
