@@ -25,6 +25,9 @@ from heliograph.store import DiskBuffer
 KeyPath: TypeAlias = tuple[str | int, ...]
 """The keys and list indexes that lead to a value in the file, such as `("otlp", "delay")`."""
 
+MAX_BITS: Final = 64
+"""The longest list of booleans that gets one series per bit. Longer ones count as raw memory."""
+
 
 @dataclass(frozen=True, slots=True)
 class Group:

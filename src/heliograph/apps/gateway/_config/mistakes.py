@@ -15,13 +15,13 @@ from heliograph import modboss
 from heliograph._plain import digits
 from heliograph.apps.gateway._config.alarm_limits import TOLERATED_TEXTS, ambiguous_names
 from heliograph.apps.gateway._config.gateway_config import (
+    MAX_BITS,
     DeviceConfig,
     GatewayConfig,
     Serve,
     WriteRule,
     differing_options,
 )
-from heliograph.apps.gateway._devices.states import MAX_BITS
 from heliograph.apps.gateway._meter_registers import assumed_phase_prefix, meter, standard_unit
 from heliograph.catalog._units import conversion
 from heliograph.modboss._object_types import REGISTERS

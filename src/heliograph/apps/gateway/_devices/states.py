@@ -10,6 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, cast
 
 from heliograph.apps.gateway._config.alarm_limits import labels
+from heliograph.apps.gateway._config.gateway_config import MAX_BITS
 from heliograph.apps.gateway._events import (
     DEVICE_CHANGED,
     DEVICE_STATUS,
@@ -23,8 +24,6 @@ if TYPE_CHECKING:
 
 NO_BITS: Final = "none"
 """The text for a bit set in which no bit is set."""
-MAX_BITS: Final = 64
-"""The longest list of booleans that gets one series per bit. Longer ones count as raw memory."""
 
 
 class TextValue(NamedTuple):
