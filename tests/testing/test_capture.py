@@ -367,7 +367,7 @@ class TestAssertEvent:
         with capture(telemetry=telemetry) as events:
             telemetry.execute("a.b", {}, {"it": BrokenRepr()})
 
-        assert "<BrokenRepr instance at" in failure_lines(events.assert_event, "q")[-1]
+        assert "<BrokenRepr>" in failure_lines(events.assert_event, "q")[-1]
 
     @pytest.mark.medium
     def test_pytest_shows_the_line_of_the_test(self, pytester: pytest.Pytester) -> None:

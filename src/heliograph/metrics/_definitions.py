@@ -131,6 +131,7 @@ class Definition:
     if not TYPE_CHECKING:  # pragma: no branch - type checkers must keep rejecting these names
 
         def _explain_recording(self) -> None:
+            """Raise an error that names the event to emit instead."""
             event = self.events[0] if self.events else "EVENT"
             raise AttributeError(
                 f"the metric {self.name} has no methods that record values, because it aggregates "

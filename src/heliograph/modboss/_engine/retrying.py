@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, TypeAlias, get_args
 
 from heliograph._util.backoff import exponential_backoff
@@ -25,11 +25,6 @@ from heliograph.modboss.faults import (
 RetryOn: TypeAlias = (
     type[DeviceError] | tuple[type[DeviceError], ...] | Callable[[DeviceError], object]
 )
-
-
-def _draw_jitter() -> float:
-    """Return a random number. Pickling `rng.random` instead would copy the generator."""
-    return rng.random()
 
 
 @set_module("heliograph.modboss")
@@ -64,8 +59,13 @@ class RetryPolicy:
     sleep: Callable[[float], Awaitable[object] | None] | None = None
     """Called with the delay in seconds; async operations await its result. Defaults to
     `time.sleep`, or to the sleep function of the running async library (asyncio or Trio)."""
-    random: Callable[[], float] = _draw_jitter
+    random: Callable[[], float] = field(default_factory=lambda: RetryPolicy._draw_jitter)
     """Returns a random number in [0, 1) for the jitter."""
+
+    @classmethod
+    def _draw_jitter(cls) -> float:
+        """Return a random number. Unlike `rng.random`, this method is pickled by its name."""
+        return rng.random()
 
     def __post_init__(self) -> None:
         if type(self.attempts) is not int or self.attempts < 1:
