@@ -96,6 +96,46 @@ def test_preloaded_gevent_worker_exports_over_https_and_exits_cleanly(
     assert "dropped" not in output
 
 
+SLOW_IMPORT_CONFIG = """
+import sys, threading, time
+
+def post_fork(server, worker):
+    import heliograph
+
+    is_importing = threading.Event()
+
+    def delay_urllib3(event, arguments):
+        if event == "exec" and arguments[0].co_filename.endswith("/urllib3/__init__.py"):
+            is_importing.set()
+            time.sleep(1)
+
+    sys.addaudithook(delay_urllib3)
+    with heliograph.span("shop.boot"):
+        pass
+    is_importing.wait()
+"""
+
+
+@pytest.mark.thorough
+def test_gevent_worker_that_patches_during_its_first_export_keeps_exporting(
+    https_collector: HttpsCollector, tmp_path: Path
+) -> None:
+    (tmp_path / "shop.py").write_text(SHOP, encoding="utf-8")
+    (tmp_path / "gunicorn.conf.py").write_text(SLOW_IMPORT_CONFIG, encoding="utf-8")
+
+    with running_app(
+        "gunicorn shop:app -b 127.0.0.1:{port} -k gevent --preload",
+        cwd=tmp_path,
+        export_to=https_collector.url,
+        OTEL_EXPORTER_OTLP_CERTIFICATE=str(https_collector.ca_file),
+        MASTER_EXPORTS="False",
+    ) as app:
+        app.request("/")
+        assert app.stop() == 0
+
+    assert b"".join(https_collector.bodies).count(b"shop.order") == 1
+
+
 HTTPS_CLIENT_SHOP = """
 import os
 from heliograph import otel

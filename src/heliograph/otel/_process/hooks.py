@@ -9,9 +9,9 @@ hook, but those from `log_export` on only with `auto_instrument=True`. `otel.ins
 Hooks:
     signals: Installs handlers for `SIGTERM` and `SIGHUP`, and for SIGINT if it is `SIG_DFL`. Wraps
         the handlers of uvicorn (`Server.handle_exit`) and gunicorn (`Worker.init_signals` and
-        `ASGIWorker.init_signals`), and `Worker.load_wsgi` and `ASGIWorker.load_wsgi`. In a pool's
-        worker, takes the wakeup descriptor and starts a thread. If disabled, a signal that
-        terminates the process loses pending data.
+        `ASGIWorker.init_signals`), `Worker.load_wsgi`, `ASGIWorker.load_wsgi` and
+        `GeventWorker.patch`. In a pool's worker, takes the wakeup descriptor and starts a thread.
+        If disabled, a signal that terminates the process loses pending data.
     atexit: Registers the `atexit` handler for the final flush.
     os_exit: Wraps `os._exit`. It flushes in children of `multiprocessing`, and in processes that
         have imported Airflow's task supervisor, Celery's pool, RQ's worker or PySpark's worker.

@@ -42,6 +42,7 @@ from heliograph.otel._process.forks import (
     restart_after_other_hooks,
 )
 from heliograph.otel._process.hooks import guarded, hook, process_hooks
+from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._process.shutdown import Shutdown, shut_down_and_wait
 
 _TERMINATING_SIGNALS: Final = tuple(
@@ -218,6 +219,8 @@ def patch_servers() -> None:
         if (worker := getattr(sys.modules.get(module), name, None)) is not None:
             process_hooks.patch(worker, "init_signals", _then_install_handlers)
             process_hooks.patch(worker, "load_wsgi", _after_callbacks)
+    if worker := getattr(sys.modules.get("gunicorn.workers.ggevent"), "GeventWorker", None):
+        process_hooks.patch(worker, "patch", _between_imports)
     server: Any = getattr(sys.modules.get("uvicorn.server"), "Server", None)
     if server is not None:
         # `wraps` preserves `__module__`, by which `install_handlers` recognizes uvicorn's handler.
@@ -243,6 +246,16 @@ def _after_callbacks(load_wsgi: Callable[[Any], None]) -> Callable[[Any], None]:
         load_wsgi(self)
 
     return call_and_load
+
+
+def _between_imports(patch: Callable[[Any], None]) -> Callable[[Any], None]:
+    # gevent changes the identity of threads, so an export thread that is in the middle of an import
+    # would wait forever for its own module lock.
+    def wait_and_patch(self: Any) -> None:
+        with import_lock:
+            patch(self)
+
+    return wait_and_patch
 
 
 def _with_periodic_flush(handler: Callable[..., None]) -> Callable[..., None]:
