@@ -37,6 +37,7 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     commands += ["engines", "otelcol", "prometheus", "promtool", "recipes"]
     commands += ["counts", "test-as-user", "test-on", "windows-tests", "without-gil"]
     defaults = dict.fromkeys(commands, "") | {
+        "python": 'echo "$0"',  # an existing file, as the path of libpython
         "sudo": 'exec "$@"',
         "victoria-metrics": "echo -opentelemetry.usePrometheusNaming",
         "vmalert": "echo -rule.evalDelay",
@@ -48,7 +49,7 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     env = {
         "PATH": f"{directory}:/usr/bin:/bin",
         "PROMETHEUS_3_DIRECTORY": str(directory),
-        "PYTHON": sys.executable,
+        "PYTHON": str(directory / "python"),
         "TMPDIR": str(root),
         "HELIOGRAPH_ROTEL": "rotel-agent",
         "HELIOGRAPH_WEAVER_SCHEMA": schema,
@@ -77,13 +78,14 @@ def test_summary_has_the_duration_of_each_stage(tmp_path, arguments, stages):
     [
         ({}, 0, ["none"]),
         ({"windows-tests": "exit 69"}, 0, ["windows-tests"]),
+        ({"python": "echo /missing/libpython.so"}, 0, ["pyinstaller"]),
         ({"windows-tests": "exit 1"}, 1, ["none"]),
         ({"counts": "exit 1"}, 1, ["none"]),
         ({"test-on": "exit 1", "without-gil": "exit 69"}, 1, ["without-gil"]),
         (
             {"apt-get": "exit 100"},
             100,
-            ["weaver-schema", "collector", *DEFAULT_STAGES, *RELEASE_STAGES],
+            ["weaver-schema", "collector", "pyinstaller", *DEFAULT_STAGES, *RELEASE_STAGES],
         ),
     ],
     ids=str,
