@@ -172,8 +172,11 @@ class TestSignals:
         pool.submit(
             self.interrupt, stream, threading.get_ident() if receiver == "the reader" else None
         )
+        # If Ctrl-C lands in coverage's callback, Python leaves `sys.exception()` set, which would
+        # affect later tests. A generator has its own exception state, and discards it.
+        events = (event for event in stream)
         with pytest.raises(KeyboardInterrupt):
-            read_all(stream)
+            next(events)
 
         emit(telemetry, 1)
         assert next(stream).measurements == {"n": 1}
