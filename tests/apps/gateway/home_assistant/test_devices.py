@@ -136,7 +136,7 @@ def test_values_can_be_set_and_missed_hours_are_backfilled(
             described = {"address": server.url, "schema": "pump.yaml", "writes": writes}
             document = {
                 "devices": {"pump": described},
-                "mqtt": {"broker": broker.url, "home_assistant": True},
+                "mqtt": {"broker": broker.url, "home_assistant": True, "writes": True},
             }
             async with run_gateway(tmp_path, document):
                 await asyncio.to_thread(follow)
@@ -263,7 +263,7 @@ def test_values_appear_once_and_match_the_device_file(
             device = {"address": server.url, "schema": "pump.yaml", "groups": groups}
             document = {
                 "devices": {"pump": {**device, "writes": WRITES}},
-                "mqtt": {"broker": broker.url, "home_assistant": True},
+                "mqtt": {"broker": broker.url, "home_assistant": True, "writes": True},
             }
             with ExitStack() as stack:
                 async with run_gateway(tmp_path, document):
