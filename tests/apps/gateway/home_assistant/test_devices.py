@@ -315,7 +315,7 @@ def test_changed_or_removed_value_leaves_no_stale_entity(
             device = {"address": server.url, "schema": "before.yaml"}
             document = {
                 "devices": {"pump": device},
-                "mqtt": {"broker": broker.url, "home_assistant": True},
+                "mqtt": {"broker": broker.url, "home_assistant": True, "writes": True},
             }
             async with run_gateway(tmp_path, document):
                 wanted = {"sensor.pump_speed": "7", "sensor.pump_power": "9"}
