@@ -2,6 +2,8 @@
 """Sensitive values are masked in the texts that quote them."""
 
 import logging
+import sys
+from types import ModuleType
 
 import pytest
 
@@ -32,3 +34,18 @@ def test_record_has_nothing_to_mask_without_sensitive_values(monkeypatch):
     record = logging.makeLogRecord({"msg": "failed: %s", "args": (ValueError("DE8937"),)})
 
     assert sensitive_values.sensitive_texts_in(record) == ()
+
+
+def test_record_is_searched_for_exceptions_once_streamlit_is_imported(monkeypatch):
+    class RerunException(BaseException):
+        """Streamlit's, whose message holds the user's input."""
+
+    runner = ModuleType("streamlit.runtime.scriptrunner")
+    vars(runner).update(RerunException=RerunException, StopException=RerunException)
+    monkeypatch.setitem(sys.modules, "streamlit", ModuleType("streamlit"))
+    monkeypatch.setitem(sys.modules, runner.__name__, runner)
+    error = OSError("failed")
+    error.__context__ = RerunException("the user typed hunter2")
+    record = logging.makeLogRecord({"msg": "failed: %s", "args": (error,)})
+
+    assert "the user typed hunter2" in sensitive_values.sensitive_texts_in(record)

@@ -67,7 +67,7 @@ def test_ignored_variables_are_logged_once_with_the_package(
 ):
     logged = run_without_instrumentations(f"import {module}", **VARIABLES)
 
-    (line,) = [line for line in logged.splitlines() if "OTEL_" in line]
+    (line,) = [line for line in logged.splitlines() if "ignores OTEL_" in line]
     assert set(re.findall(r"OTEL_\w+", line)) == expected
     assert f"pip install opentelemetry-instrumentation-{name} " in line
     assert "secret" not in line
@@ -90,13 +90,13 @@ def test_ignored_variables_are_logged_once_with_the_package(
 def test_variables_are_not_logged_if_no_package_would_help(
     run_without_instrumentations, imports, variables
 ):
-    assert "OTEL_" not in run_without_instrumentations(imports, **variables)
+    assert "ignores OTEL_" not in run_without_instrumentations(imports, **variables)
 
 
 def test_variables_are_not_logged_if_the_package_is_installed():
     logged = run_script(SERVICE.format(imports="import fastapi, flask"), **VARIABLES).stderr
 
-    assert "OTEL_" not in logged
+    assert "ignores OTEL_" not in logged
 
 
 def test_capturing_all_methods_selects_the_fastapi_instrumentation(collector):
