@@ -114,6 +114,17 @@ REQUIRED_DATA = {
         "samples/multiprocess-metrics.tar.gz",
         "samples/page-database.tar.gz",
     ],
+    "7aa85003": [
+        "samples/disk-buffer.tar.gz",
+        "samples/gateway-buffer.tar.gz",
+        "samples/gateway-state.tar.gz",
+        "samples/imported-devices.tar.gz",
+        "samples/multiprocess-metrics.tar.gz",
+        "samples/page-database.tar.gz",
+        "samples/pickled-handles.tar.gz",
+        "samples/standalone-module.tar.gz",
+        "examples/shop/events.py",
+    ],
 }
 
 

@@ -166,13 +166,13 @@ class Tour:
             "spans",
             "nested, ended by stop and by exception",
         )
-        is_detached = all(info.handler_id != "stock" for info in heliograph.list_handlers())
+        is_attached = any(info.handler_id == "stock" for info in heliograph.list_handlers())
         self._check(
-            is_detached
+            is_attached
             and seen["telemetry.handler.failure"] == 2
             and seen["shop.order.placed"] == 1,
             "failures",
-            "the failing handler 'stock' was detached, and the order succeeded",
+            "the failing handler 'stock' stayed attached, and the order succeeded",
         )
 
     def rush(self) -> None:
