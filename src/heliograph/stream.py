@@ -27,7 +27,7 @@ from __future__ import annotations
 import os
 import weakref
 from collections import deque
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from copy import copy
 from dataclasses import dataclass
@@ -133,30 +133,13 @@ def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str
         metadata = pairs(metadata, without={"stacktrace"}, messages=False)
     keys = policy.hidden_metadata(snapshot.event) | policy.hidden_measurements(snapshot.event)
     keys |= policy.sensitive_context | policy.sensitive_bindings
+    from heliograph._secret_patterns.scanner import SecretScanner  # slow to import
+
+    scanner = SecretScanner(keys)
     return (
-        _redact(measurements, policy.declared_measurements.get(snapshot.event, ()), keys),
-        _redact(metadata, policy.declared_metadata.get(snapshot.event, ()), keys),
+        scanner.fields(measurements, policy.declared_measurements.get(snapshot.event, ())),
+        scanner.fields(metadata, policy.declared_metadata.get(snapshot.event, ())),
     )
-
-
-def _redact(
-    values: Mapping[str, Any], declared: Collection[str], sensitive_keys: frozenset[str]
-) -> dict[str, Any]:
-    """Mask secrets and nested sensitive keys. A value that has neither stays the same object."""
-    from heliograph._redaction.url_redaction import REDACTED  # slow to import
-    from heliograph._redaction.values import ValueRedactor, is_secret_field
-
-    redactor = ValueRedactor(sensitive_keys)
-    redacted = {**values}
-    for key, value in values.items():
-        simplified = redactor.simplify(value)
-        if value is not None and key not in declared and is_secret_field(str(key), value):
-            redacted[key] = REDACTED
-            continue
-        masked = redactor.value(simplified)
-        if masked != simplified or not redactor.is_safe_to_print(value):
-            redacted[key] = masked
-    return redacted
 
 
 def _without(values: Mapping[str, Any], keys: frozenset[str]) -> Mapping[str, Any]:

@@ -31,7 +31,7 @@ from heliograph.catalog import Catalog, attach_from_config, load, load_text
 from heliograph.handlers import Console, JsonLines, LogLine, add_context
 from heliograph.testing import capture
 from heliograph.testing._plugin import pytest_configure
-from heliograph.web._page.live_page import create_secrets
+from heliograph.web._page.live_page import create_redactor
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting, run_script
 from tests.support.threads import run_concurrently
@@ -233,9 +233,9 @@ def log_lines(output: io.StringIO) -> Iterator[None]:
 
 @contextmanager
 def live_page(output: io.StringIO) -> Iterator[None]:
-    secrets = create_secrets()
+    secrets = create_redactor()
     yield
-    output.write(repr(secrets.cleaned({"attributes": {"vault.holder": SECRET, "door": PUBLIC}})))
+    output.write(repr(secrets.record({"attributes": {"vault.holder": SECRET, "door": PUBLIC}})))
 
 
 @contextmanager

@@ -11,8 +11,8 @@ from opentelemetry import trace
 
 import heliograph
 from heliograph import Error
-from heliograph.catalog._redaction.bound_redaction import current_redactor
-from heliograph.catalog._redaction.export_redaction import observations
+from heliograph.catalog._redaction.bound_rules import current_redactor
+from heliograph.catalog._redaction.export_redactor import observations
 from tests.support.exporting import exporting, run_script
 from tests.support.scripted_collector import serve_otlp_http
 

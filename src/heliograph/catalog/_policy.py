@@ -9,7 +9,7 @@ from operator import is_
 from typing import Any, Final
 
 from heliograph._core.policy import Policy, declare_policy, record
-from heliograph._redaction.url_redaction import HTTP_ROUTE, URL_ATTRIBUTES
+from heliograph._secret_patterns.urls import HTTP_ROUTE, URL_ATTRIBUTES
 from heliograph.catalog._mapping.exported import attribute_type, unexported_keys
 from heliograph.catalog._model import (
     OUTCOME_TYPES,

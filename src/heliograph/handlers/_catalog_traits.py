@@ -102,20 +102,20 @@ class TraitResolver:
         exported: Whether the handler's output may be exported, as a `logging` record may.
     """
 
-    __slots__ = ("_documents", "_exported", "_failure_reports", "_fields", "_redactor", "_snapshot")
+    __slots__ = ("_documents", "_exported", "_failure_reports", "_fields", "_rules", "_snapshot")
 
     def __init__(self, catalog: CatalogLike | None = None, *, exported: bool = False) -> None:
         from heliograph.catalog._find import discover_catalogs
         from heliograph.catalog._mapping.exported import REPORTS
         from heliograph.catalog._policy import register
-        from heliograph.catalog._redaction.bound_redaction import BoundRedactor
-        from heliograph.handlers._field_redaction import FieldRedactor
+        from heliograph.catalog._redaction.bound_rules import RuleCache
+        from heliograph.catalog._redaction.handler_redactor import HandlerRedactor
 
         discover_catalogs()
         self._documents: Sequence[Document] = () if catalog is None else _load_documents(catalog)
         register(self._documents)
-        self._redactor = BoundRedactor(self._documents)
-        self._fields = FieldRedactor(self._redactor, exported=exported)
+        self._rules = RuleCache(self._documents)
+        self._fields = HandlerRedactor(self._rules, exported=exported)
         self._exported = exported
         self._failure_reports: Mapping[str, str] = REPORTS
         self._snapshot: _Snapshot = _take_snapshot(*self._collect_specs())
@@ -192,7 +192,7 @@ class TraitResolver:
         # Most events only have scalars, and this test is much faster than searching them.
         if type(metadata) is not dict or not _SCALARS.issuperset(map(type, [*metadata.values()])):
             with suppress(Exception):  # a custom mapping can raise anything
-                metadata = self._redactor.rules().mask_nested(
+                metadata = self._rules.current().mask_nested(
                     metadata,
                     traits.hidden_metadata,
                     exported=self._exported,
@@ -201,7 +201,7 @@ class TraitResolver:
         url_keys = policy.url_metadata.get(event, EMPTY)
         url_fields = [*url_keys.items()]
         if bound_fields := bound():
-            rules = self._redactor.rules()
+            rules = self._rules.current()
             metadata = _add_missing(metadata, rules.visible(bound_fields, exported=self._exported))
             if url_keys:  # the event may have the route of a bound URL, or the other way around
                 url_fields += rules.url_fields(bound_fields)
@@ -259,7 +259,7 @@ def _add_missing(metadata: Mapping[str, Any], fields: Mapping[str, Any]) -> Mapp
 def _redact_urls(
     metadata: Mapping[str, Any], url_fields: Sequence[tuple[str, str]]
 ) -> Mapping[str, Any]:
-    from heliograph.catalog._redaction.bound_redaction import redact_url_fields
+    from heliograph.catalog._redaction.bound_rules import redact_url_fields
 
     with suppress(Exception):  # as above
         return redact_url_fields(metadata, url_fields)

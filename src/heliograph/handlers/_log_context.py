@@ -33,9 +33,9 @@ def add_context(
     """
     fields = bound()
     if fields:
-        from heliograph.catalog._redaction.bound_redaction import shared_redactor  # slow to import
+        from heliograph.catalog._redaction.bound_rules import shared_rules  # slow to import
 
-        fields = shared_redactor.rules().masked(fields)
+        fields = shared_rules.current().masked(fields)
     for name, value in {**fields, **trace_ids()}.items():
         event_dict.setdefault(name, value)
     return event_dict

@@ -51,7 +51,7 @@ from heliograph.metrics._series.event_functions import (
     supports_fast_path,
 )
 from heliograph.metrics._series.forwarded_values import ForwardedLastValue, Record, SinkFactory
-from heliograph.metrics._series.redaction import NO_REDACTION, Redaction, find_redaction
+from heliograph.metrics._series.redaction import NO_REDACTION, MetricRedaction, find_redaction
 from heliograph.metrics._series.remote_counts import Feed, with_exemplars
 from heliograph.metrics._series.series_table import NumberRead, Table, signature_of
 from heliograph.metrics._series.values_without_events import Record as Recorder
@@ -860,7 +860,9 @@ def _create_handler(event: str, tables: Sequence[Table]) -> Handler:
     return observe_bound
 
 
-def _find_redactions(event: str, tables: Sequence[Table], policy: Policy) -> dict[Table, Redaction]:
+def _find_redactions(
+    event: str, tables: Sequence[Table], policy: Policy
+) -> dict[Table, MetricRedaction]:
     """Return the tables that would reveal a sensitive field, and what each must omit."""
     redactions = {}
     for table in tables:

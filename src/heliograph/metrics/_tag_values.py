@@ -20,7 +20,7 @@ from math import isfinite
 from typing import Any, Final
 
 from heliograph._plain import number_of, text_of, unwrapped
-from heliograph._redaction.url_redaction import redact_declared
+from heliograph._secret_patterns.urls import redact_declared
 from heliograph.metrics._definitions import Tag, TagType
 from heliograph.metrics._points import TagValue
 

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final, Self
 from heliograph import Telemetry
 from heliograph.catalog import Catalog
 from heliograph.catalog._model import Document
-from heliograph.catalog._redaction.export_redaction import observations
+from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.metrics import Aggregate, Definition, DefinitionError, from_catalog
 from heliograph.metrics._from_catalog import with_exponential_buckets
 from heliograph.otel._catalogs.module_catalogs import ModuleCatalogs

@@ -14,10 +14,10 @@ from opentelemetry.propagate import inject
 import heliograph
 from heliograph._core import declared_catalogs
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog._redaction.bound_redaction import (
-    BoundRedactor,
+from heliograph.catalog._redaction.bound_rules import (
+    RuleCache,
     is_masked_binding,
-    shared_redactor,
+    shared_rules,
 )
 from heliograph.handlers import Console, LogLine, add_context
 from tests.support.catalog_sources import SOURCES, make_known
@@ -198,18 +198,18 @@ def test_field_bound_under_a_url_attribute_is_redacted_without_a_catalog():
 
 
 def test_consumers_own_catalog_applies_even_if_it_is_not_known():
-    redactor = BoundRedactor()
-    assert redactor.rules().visible(FIELDS) == FIELDS
+    rules = RuleCache()
+    assert rules.current().visible(FIELDS) == FIELDS
 
-    redactor.declare(*Catalog([load_text(DEPOT)]).documents)
+    rules.declare(*Catalog([load_text(DEPOT)]).documents)
 
-    assert redactor.rules().visible(FIELDS) == {"origin": REDACTED_URL, "gate": "north"}
+    assert rules.current().visible(FIELDS) == {"origin": REDACTED_URL, "gate": "north"}
 
 
 def test_rules_and_masked_fields_are_reused():
     make_known("loaded", DEPOT)
 
-    assert shared_redactor.rules().masked(FIELDS) is shared_redactor.rules().masked(FIELDS)
+    assert shared_rules.current().masked(FIELDS) is shared_rules.current().masked(FIELDS)
 
 
 @pytest.mark.parametrize(

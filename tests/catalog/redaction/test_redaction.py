@@ -11,17 +11,18 @@ from types import SimpleNamespace
 import pytest
 
 from heliograph import Telemetry
-from heliograph._redaction import secret_clues, text_patterns
-from heliograph._redaction.url_redaction import is_secret, redact_url, redacted_urls
-from heliograph._redaction.values import (
-    ValueRedactor,
+from heliograph._secret_patterns import clues as secret_clues
+from heliograph._secret_patterns import text as text_patterns
+from heliograph._secret_patterns.scanner import (
+    SecretScanner,
     is_secret_field,
     redact_printed_fields,
     redact_text,
 )
+from heliograph._secret_patterns.urls import is_secret, redact_url, redacted_urls
 from heliograph.catalog import Catalog, load, load_text
-from heliograph.catalog._redaction import bound_redaction
-from heliograph.catalog._redaction.local_views import Secrets
+from heliograph.catalog._redaction import bound_rules
+from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 
 SECRET_NAMES = """
     password1 new_password2 password_confirmation PGPASSWORD DB_PASS csrfmiddlewaretoken
@@ -55,7 +56,7 @@ def test_harmless_names(name):
 )
 def test_flags_and_statistics_are_not_secret(name, value):
     assert not is_secret_field(name, value)
-    assert Secrets().without({name: value}) == {name: value}
+    assert DisplayRedactor().attributes({name: value}) == {name: value}
 
 
 @pytest.mark.parametrize(
@@ -64,7 +65,7 @@ def test_flags_and_statistics_are_not_secret(name, value):
 )
 def test_strings_and_codes_under_a_secret_name_are_secret(name, value):
     assert is_secret_field(name, value)
-    assert Secrets().without({name: value}) == {}
+    assert DisplayRedactor().attributes({name: value}) == {}
 
 
 @pytest.mark.security
@@ -345,7 +346,7 @@ def test_quick_tests_skip_nothing_that_the_patterns_would_redact(monkeypatch):
     ],
 )
 def test_harmless_text_is_unchanged(text):
-    assert Secrets().text(text) == text
+    assert DisplayRedactor().text(text) == text
 
 
 @pytest.mark.security
@@ -363,7 +364,7 @@ def test_harmless_text_is_unchanged(text):
     ],
 )
 def test_code_only_loses_its_literals(code, expected):
-    redactor = ValueRedactor(frozenset({"email"}))
+    redactor = SecretScanner(frozenset({"email"}))
     stack_trace = '  | File "app.py", line 3, in main\n  |   {}\n  | OSError: token={}'
 
     assert redactor.statement(code) == expected
@@ -382,7 +383,7 @@ def test_code_only_loses_its_literals(code, expected):
     ],
 )
 def test_statement_loses_the_literals_of_calls_and_the_secrets_of_comments(statement, expected):
-    assert ValueRedactor().statement(statement) == expected
+    assert SecretScanner().statement(statement) == expected
 
 
 @pytest.mark.security
@@ -397,7 +398,7 @@ def test_statement_loses_the_literals_of_calls_and_the_secrets_of_comments(state
     ],
 )
 def test_json_stays_valid(value, expected):
-    redacted = ValueRedactor(frozenset({"email"})).text(json.dumps(value, indent=2))
+    redacted = SecretScanner(frozenset({"email"})).text(json.dumps(value, indent=2))
 
     assert json.loads(redacted) == expected
 
@@ -416,12 +417,12 @@ def test_json_stays_valid(value, expected):
     ],
 )
 def test_sensitive_keys_are_masked_where_they_are_printed_as_fields(text, expected, finds_secrets):
-    assert ValueRedactor(frozenset({"email"}), finds_secrets).text(text) == expected
+    assert SecretScanner(frozenset({"email"}), finds_secrets).text(text) == expected
 
 
 @pytest.mark.security
 def test_bytes_are_only_decoded_if_they_contain_or_name_a_private_value():
-    redactor = ValueRedactor(frozenset({"email"}))
+    redactor = SecretScanner(frozenset({"email"}))
     value = {b"email": b"a@b", "headers": [(b"cookie", b"a=x")], "body": "é&pwd=x".encode()}
 
     assert redactor.value(redactor.simplify([value, b"AB12"])) == [
@@ -434,7 +435,7 @@ def test_bytes_are_only_decoded_if_they_contain_or_name_a_private_value():
 def test_object_is_only_converted_if_it_contains_a_secret():
     harmless = SimpleNamespace(user="ada")
 
-    assert ValueRedactor().value([harmless, SimpleNamespace(pwd="x")]) == [
+    assert SecretScanner().value([harmless, SimpleNamespace(pwd="x")]) == [
         harmless,
         "namespace(pwd=***)",
     ]
@@ -442,20 +443,22 @@ def test_object_is_only_converted_if_it_contains_a_secret():
 
 def test_colors_of_harmless_text_are_removed_for_display_only():
     text = "\x1b[36muser\x1b[0m=ada"
-    assert Secrets().text(text) == "user=ada"
+    assert DisplayRedactor().text(text) == "user=ada"
     assert redact_text(text) == text
 
 
 def test_pairs_in_structured_values_are_redacted():
     pairs = [["X-Api-Key", "x"], ["host", "h"], ["a password", "b"]]
-    assert Secrets().without({"headers": pairs}) == {"headers": [["X-Api-Key", "***"], *pairs[1:]]}
+    assert DisplayRedactor().attributes({"headers": pairs}) == {
+        "headers": [["X-Api-Key", "***"], *pairs[1:]]
+    }
 
 
 @pytest.mark.security
 def test_paths_in_text_are_redacted_once_their_route_is_known():
-    redactor = Secrets()
+    redactor = DisplayRedactor()
     for route in "/reset/<token>", "/<token>", "/orders/<id>":
-        assert redactor.without({"http.route": route}) == {"http.route": route}
+        assert redactor.attributes({"http.route": route}) == {"http.route": route}
 
     assert redactor.text("GET http://h/reset/x?n=1") == "GET http://h/reset/***?n=1"
     assert redactor.text("failed (/reset/x).") == "failed (/reset/***)."
@@ -470,9 +473,9 @@ def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
         "{iban: {type: string, brief: An account, sensitivity: sensitive}}}"
     )
     catalog = Catalog([own, *load("modboss").documents])
-    monkeypatch.setattr(bound_redaction, "bridges", [SimpleNamespace(catalog=catalog)])
+    monkeypatch.setattr(bound_rules, "bridges", [SimpleNamespace(catalog=catalog)])
     catalog.govern(Telemetry())
-    assert bound_redaction.current_redactor().values.keys == {"iban", "bank.iban"}
+    assert bound_rules.current_redactor().values.keys == {"iban", "bank.iban"}
 
 
 REPEATED_UNITS = r"""
@@ -510,11 +513,11 @@ REPEATED_UNITS = r"""
 def test_redaction_takes_linear_time(unit):
     def cpu_seconds(length):
         text = unit * (length // len(unit))
-        redactor = Secrets()
-        redactor.without({"http.route": "/reset/{token}"})
+        redactor = DisplayRedactor()
+        redactor.attributes({"http.route": "/reset/{token}"})
         started = time.thread_time()
         for each in text, f"token={text}", f"token=[{text}", f"://{text}@=", f"/reset/{text}":
-            redactor.without({"url.full": each, "http.route": f"/{{token}}/{each}"})
+            redactor.attributes({"url.full": each, "http.route": f"/{{token}}/{each}"})
         return time.thread_time() - started
 
     # On a shared machine, even CPU time has outliers, and noise only ever adds to it.
@@ -543,22 +546,22 @@ def test_redaction_of_printed_fields_takes_linear_time(unit):
     ],
 )
 def test_statement_log_is_redacted_after_every_prefix(prefix):
-    assert Secrets().text(f"[{prefix}] ('hunter2',)") == f"[{prefix}] ***"
+    assert DisplayRedactor().text(f"[{prefix}] ('hunter2',)") == f"[{prefix}] ***"
 
 
 def test_argument_after_a_secret_option_is_redacted_in_a_list():
     arguments = ["dump", "--password", "hunter2", "--token", "--host", "db", 7]
     expected = ["dump", "--password", "***", "--token", "--host", "db", 7]
-    assert Secrets().without({"argv": arguments}) == {"argv": expected}
+    assert DisplayRedactor().attributes({"argv": arguments}) == {"argv": expected}
 
 
 def test_subclass_can_extend_the_redaction_of_text():
-    class CustomSecrets(Secrets):
+    class CustomSecrets(DisplayRedactor):
         def text(self, text):
             return super().text(text).replace("ada", "***")
 
     item = {"body": "ada", "attributes": {"users": ["ada"]}}
-    assert CustomSecrets().cleaned(item) == {"body": "***", "attributes": {"users": ["***"]}}
+    assert CustomSecrets().record(item) == {"body": "***", "attributes": {"users": ["***"]}}
 
 
 def test_rules_that_are_skipped_for_paths_and_addresses_would_not_change_them(monkeypatch):

@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from heliograph._redaction.text_patterns import mask_printed_keys
+from heliograph._secret_patterns.text import mask_printed_keys
 from heliograph.catalog._redaction import sensitive_values
 from heliograph.catalog._redaction.text_masking import mask_truncated
 

@@ -7,7 +7,7 @@ import pytest
 
 from heliograph import Telemetry
 from heliograph.catalog._mapping.exported import TRUNCATED
-from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.metrics._series.values_without_events import scalars
 from heliograph.otel._recording.attributes import AttributeLimits, merge_attributes
 from heliograph.otel._recording.extra_fields import ExtraFields

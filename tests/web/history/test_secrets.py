@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog._redaction.local_views import sensitive_attributes
-from heliograph.web._history import History, Secrets, Series
+from heliograph.catalog._redaction.display_redactor import sensitive_attributes
+from heliograph.web._history import DisplayRedactor, History, Series
 from tests.support.history_samples import NOW_NS, build_log, build_span, build_worker
 
 MAX_ITEMS = {"traces": 10, "kept": 10, "logs": 10, "series": 10}
@@ -40,18 +40,20 @@ events:
     ],
 )
 def test_attribute_with_a_secret_name_is_omitted(name: str) -> None:
-    assert Secrets().without({name: "x", "order": 1}) == {"order": 1}
+    assert DisplayRedactor().attributes({name: "x", "order": 1}) == {"order": 1}
 
 
 @pytest.mark.parametrize("name", ["gen_ai.usage.input_tokens", "tokenizer", "url.path", "keyboard"])
 def test_attribute_with_a_similar_name_is_kept(name: str) -> None:
-    assert Secrets().without({name: 5}) == {name: 5}
+    assert DisplayRedactor().attributes({name: 5}) == {name: 5}
 
 
 @pytest.mark.security
 def test_sensitive_attributes_come_from_the_catalog() -> None:
     names = sensitive_attributes(Catalog([load_text(CATALOG, "shop.yaml")]))
-    assert Secrets(names).without({"shop.card": "4111", "shop.order": 7}) == {"shop.order": 7}
+    assert DisplayRedactor(names).attributes({"shop.card": "4111", "shop.order": 7}) == {
+        "shop.order": 7
+    }
 
 
 @pytest.mark.parametrize(
@@ -68,8 +70,8 @@ def test_sensitive_attributes_come_from_the_catalog() -> None:
     ],
 )
 def test_secrets_in_text_are_redacted(text: str, redacted: str) -> None:
-    assert Secrets().text(text) == redacted
-    assert Secrets().without({"url.full": text}) == {"url.full": redacted}
+    assert DisplayRedactor().text(text) == redacted
+    assert DisplayRedactor().attributes({"url.full": text}) == {"url.full": redacted}
 
 
 @pytest.mark.security
@@ -100,11 +102,11 @@ def test_database_file_contains_no_secrets(tmp_path: Path) -> None:
 def test_sensitive_names_accumulate_over_time() -> None:
     """A bridge adds its catalogs, but shuts down before its last spans are written."""
     name_sets = [frozenset({"shop.card"}), frozenset({"shop.name"}), frozenset[str]()]
-    secrets = Secrets(lambda: name_sets[0])
+    secrets = DisplayRedactor(lambda: name_sets[0])
     attributes = {"shop.card": "4111", "shop.name": "Ann", "shop.order": 7}
     remaining_keys = []
     while name_sets:
-        remaining_keys.append([*secrets.cleaned({"attributes": attributes})["attributes"]])
+        remaining_keys.append([*secrets.record({"attributes": attributes})["attributes"]])
         name_sets.pop(0)
 
     assert remaining_keys == [["shop.name", "shop.order"], ["shop.order"], ["shop.order"]]

@@ -12,7 +12,7 @@ import pytest
 from heliograph import Telemetry, otel
 from heliograph.catalog import Catalog, load_text
 from heliograph.web import Page
-from heliograph.web._page.live_page import create_secrets, live_page
+from heliograph.web._page.live_page import create_redactor, live_page
 from heliograph.web._routes import Routes, WebRequest
 
 STALL_CATALOG = """
@@ -41,7 +41,7 @@ def test_service_catalogs_come_first(tmp_path: Path) -> None:
     catalog = Catalog([load_text(STALL_CATALOG, "stall.yaml")])
     with otel.configure("none", catalogs=catalog, telemetry=Telemetry()):
         data = get_json(routes, "catalogs.json")
-        assert create_secrets().without({"stall.card": "4111"}) == {}
+        assert create_redactor().attributes({"stall.card": "4111"}) == {}
 
     assert [listed["name"] for listed in data["catalogs"]][:2] == ["stall", "gateway"]
     entries = [(entry["catalog"], entry["type"]) for entry in data["entries"]]

@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from heliograph.catalog._redaction.local_views import Secrets
+from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 from heliograph.web._panels.display_data import attributes
 from heliograph.web._panels.stack_traces import failed_line_first, failure_location
 from tests.support.history_samples import build_log, build_span
@@ -38,7 +38,9 @@ def read_traceback(name):
 
 def store(text):
     """Return a stack trace as the page stores it."""
-    return Secrets().without(attributes({"exception.stacktrace": text}))["exception.stacktrace"]
+    return DisplayRedactor().attributes(attributes({"exception.stacktrace": text}))[
+        "exception.stacktrace"
+    ]
 
 
 def format_raised(function, *arguments):
@@ -146,7 +148,7 @@ def test_truncation_does_not_defeat_the_redaction_of_other_text(text):
     span = build_span("a", message=text, attributes={"exception.message": text})
     log = build_log(body=text)
 
-    assert "hunter2" not in str([Secrets().cleaned(span), Secrets().cleaned(log)])
+    assert "hunter2" not in str([DisplayRedactor().record(span), DisplayRedactor().record(log)])
 
 
 def url_cut_inside_its_password(length):
@@ -164,7 +166,7 @@ def url_cut_inside_its_password(length):
     ids=["name", "statement", "list", "mapping"],
 )
 def test_names_statements_and_nested_strings_are_redacted_before_truncation(fields):
-    span = Secrets().cleaned(build_span("a", **fields))
+    span = DisplayRedactor().record(build_span("a", **fields))
 
     assert "postgres://" in str(span)
     assert "hunter2" not in str(span)

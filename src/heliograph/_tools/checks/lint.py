@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from types import MappingProxyType
 from typing import Final, Literal, TypeAlias
 
-from heliograph._redaction.url_redaction import is_secret
+from heliograph._secret_patterns.urls import is_secret
 from heliograph._tools.checks.alert_lint import check_severity
 from heliograph._tools.checks.expected_exceptions import unknown_exceptions
 from heliograph._tools.checks.lint_common import (

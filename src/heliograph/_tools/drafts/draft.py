@@ -13,7 +13,7 @@ from types import MappingProxyType
 from typing import Any, Final, Literal, NamedTuple
 
 from heliograph._plain import number_of
-from heliograph._redaction.values import is_secret_field, redact_text
+from heliograph._secret_patterns.scanner import is_secret_field, redact_text
 from heliograph._tools.checks.lint import TODO
 from heliograph._tools.generators import to_yaml
 from heliograph._util.files.problems import shorten

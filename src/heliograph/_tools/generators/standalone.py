@@ -6,7 +6,7 @@
 
 The module consists of:
 
-1.  A copy of `standalone_runtime`, `url_redaction` and `resumable_spans`.
+1.  A copy of `standalone_runtime`, `_secret_patterns.urls` and `resumable_spans`.
 2.  `_CATALOG`, the complete catalog as the values of a catalog file, which heliograph reads.
     Its extra key `policy` is the argument for `heliograph.declare_policy`.
 3.  `_PLAN`, which the runtime follows when it calls the OpenTelemetry API.
@@ -22,7 +22,7 @@ from types import ModuleType
 from typing import Final
 
 from heliograph._core import resumable_spans
-from heliograph._redaction import url_redaction
+from heliograph._secret_patterns import urls
 from heliograph._tools.generators import standalone_runtime
 from heliograph._tools.generators.python import names_of, old_names
 from heliograph._tools.generators.python_layout import (
@@ -91,7 +91,7 @@ def _render_loaders() -> list[str]:
     """Return the copied modules in functions, where their names can't collide with events."""
     return [
         "def _load_url_rules() -> UrlRules:",
-        _read_as_body(url_redaction),
+        _read_as_body(urls),
         "    return UrlRules(redacted_urls, redact_declared, url_of)\n\n",
         "@lru_cache(1)",
         "def _load_wrappers() -> Mapping[str, Any]:",

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from heliograph._redaction.url_redaction import (
+from heliograph._secret_patterns.urls import (
     URL_ATTRIBUTES,
     redact_declared,
     redacted_urls,

@@ -24,10 +24,10 @@ from heliograph.apps.collect._model import (
 from heliograph.apps.collect._redacted_batches import redact_batch
 from heliograph.apps.collect._terminal_text import Line, log_line, metric_row, trace_lines
 from heliograph.apps.collect._traces import FlushDelays, Traces
-from heliograph.catalog._redaction.local_views import Secrets
+from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 
 # Shared by all batches, because it remembers which routes have a secret parameter.
-_SECRETS: Final = Secrets()
+_REDACTOR: Final = DisplayRedactor()
 
 
 @dataclass(frozen=True, slots=True)
@@ -62,7 +62,7 @@ class Viewer:
         """Add a batch and return the views to print immediately."""
         # The keys come first, because different series may look the same after redaction.
         keys = [_row_key(metric, point) for metric, point in _points(batch)]
-        batch = redact_batch(batch, _SECRETS)
+        batch = redact_batch(batch, _REDACTOR)
         for span in batch.spans:
             self._traces.add(span, now)
         views: list[View] = []
@@ -134,7 +134,7 @@ def _row_key(metric: Metric, point: Point) -> Hashable:
 
 def json_objects(batch: Batch) -> Iterator[dict[str, Any]]:
     """Yield one JSON object per span, metric point and log record."""
-    batch = redact_batch(batch, _SECRETS)
+    batch = redact_batch(batch, _REDACTOR)
     for span in batch.spans:
         yield {"kind": "span", **_fields(span), **_source(span.source)}
     for metric, point in _points(batch):

@@ -7,13 +7,13 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Any
 
-from heliograph._redaction.url_redaction import REDACTED
+from heliograph._secret_patterns.urls import REDACTED
 from heliograph.apps.collect._model import Batch, Log, Source, Value
 from heliograph.catalog._mapping.log_body import is_derived_body
-from heliograph.catalog._redaction.local_views import Secrets
+from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 
 
-def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
+def redact_batch(batch: Batch, redactor: DisplayRedactor) -> Batch:
     """Return a copy of a batch with the same redaction as on the live page.
 
     An attribute with a secret name keeps its name, so that the user sees that it was sent.
@@ -21,7 +21,7 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
     sources: dict[int, Source] = {}
 
     def redact_attributes(attributes: Mapping[str, Value]) -> dict[str, Value]:
-        return _restore_keys(attributes, secrets.without(attributes))
+        return _restore_keys(attributes, redactor.attributes(attributes))
 
     def redact_items(items: Iterable[Any]) -> tuple[Any, ...]:
         return tuple(replace(item, attributes=redact_attributes(item.attributes)) for item in items)
@@ -48,10 +48,10 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
             span,
             source=source(span.source),
             attributes=redact_attributes(span.attributes),
-            name=secrets.text(span.name),
-            status_message=secrets.text(span.status_message),
+            name=redactor.text(span.name),
+            status_message=redactor.text(span.status_message),
             events=redact_items(
-                replace(event, name=secrets.text(event.name)) for event in span.events
+                replace(event, name=redactor.text(event.name)) for event in span.events
             ),
             links=redact_items(span.links),
         )
@@ -66,7 +66,7 @@ def redact_batch(batch: Batch, secrets: Secrets) -> Batch:
             log,
             source=source(log.source),
             attributes=redact_attributes(log.attributes),
-            event_name=secrets.text(log.event_name),
+            event_name=redactor.text(log.event_name),
             body=redact_body(log),
         )
         for log in batch.logs

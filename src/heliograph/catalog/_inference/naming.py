@@ -13,7 +13,7 @@ from collections.abc import Container, Iterator
 from itertools import chain, count
 from typing import Final
 
-from heliograph._redaction.url_redaction import is_secret
+from heliograph._secret_patterns.urls import is_secret
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog._find import installed
 from heliograph.catalog._mapping import semconv

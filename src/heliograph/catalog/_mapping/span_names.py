@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from enum import Enum
 from typing import Any, Final
 
-from heliograph._redaction.url_redaction import redact_declared, url_of
+from heliograph._secret_patterns.urls import redact_declared, url_of
 from heliograph.catalog._model import STANDARD_METADATA, FieldSpec, SpanSpec
 
 _PLACEHOLDER: Final = re.compile(r"\{(\w+)\}")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from heliograph._redaction import url_redaction as urls
+from heliograph._secret_patterns import urls
 from heliograph._util.lazy_patterns import lazy_pattern
 
 _ROUTE_PLACEHOLDER: Final = lazy_pattern(urls.ROUTE_PLACEHOLDER)

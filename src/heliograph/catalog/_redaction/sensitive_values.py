@@ -26,7 +26,7 @@ from heliograph._core.policy import record
 from heliograph._core.spans import sensitive_values_of_open_spans
 from heliograph._plain import STRINGIFIED_TYPES
 from heliograph._util.libraries import is_script_exit
-from heliograph.catalog._redaction.bound_redaction import shared_redactor
+from heliograph.catalog._redaction.bound_rules import shared_rules
 from heliograph.catalog._redaction.lazy_values import INERT_TYPES, is_reading, read_guarded
 from heliograph.catalog._redaction.value_masks import (
     MAX_CHARACTERS,
@@ -156,7 +156,7 @@ def identity_of(exception: BaseException) -> object:
 def _sensitive_bound_values() -> list[object]:
     if not (fields := bound()):
         return []
-    return [fields[name] for name in shared_redactor.rules().withheld(fields, exported=False)]
+    return [fields[name] for name in shared_rules.current().withheld(fields, exported=False)]
 
 
 def _read_masks(values: Sequence[object], chain: Sequence[BaseException]) -> list[Mask]:

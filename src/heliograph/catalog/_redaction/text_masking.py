@@ -8,7 +8,7 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from heliograph._redaction.url_redaction import REDACTED
+from heliograph._secret_patterns.urls import REDACTED
 from heliograph._util.lazy_patterns import lazy_pattern
 
 _START_LENGTH: Final = 128  # characters of a string that identify a truncated copy

@@ -11,12 +11,12 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from heliograph._core.policy import Policy
-from heliograph._redaction.url_redaction import HTTP_ROUTE, URL_ATTRIBUTES
+from heliograph._secret_patterns.urls import HTTP_ROUTE, URL_ATTRIBUTES
 from heliograph.catalog._model import STANDARD_MEASUREMENTS
 from heliograph.metrics._definitions import NO_SCOPE, Definition
 
 
-class Redaction(NamedTuple):
+class MetricRedaction(NamedTuple):
     """The keys of the sensitive fields that some metrics would reveal."""
 
     tags: frozenset[str] = frozenset()
@@ -34,10 +34,12 @@ class Redaction(NamedTuple):
         return isinstance(key, str) and key in self.measurements and _reveals_value(definition)
 
 
-NO_REDACTION: Final = Redaction()
+NO_REDACTION: Final = MetricRedaction()
 
 
-def find_redaction(event: str, definitions: Sequence[Definition], policy: Policy) -> Redaction:
+def find_redaction(
+    event: str, definitions: Sequence[Definition], policy: Policy
+) -> MetricRedaction:
     """Return what these metrics must not reveal about an event."""
     hidden_metadata = set(policy.hidden_metadata(event))
     hidden_measurements = set(policy.hidden_measurements(event))
@@ -50,7 +52,7 @@ def find_redaction(event: str, definitions: Sequence[Definition], policy: Policy
             measurement = definition.measurement
             if isinstance(measurement, str) and measurement not in STANDARD_MEASUREMENTS:
                 hidden_measurements.add(measurement)
-    return Redaction(
+    return MetricRedaction(
         tags=frozenset(
             tag.key
             for definition in definitions

@@ -17,11 +17,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph._core import spans
 from heliograph._core.policy import record as policy_record
-from heliograph._redaction.url_redaction import redacted_urls
+from heliograph._secret_patterns.urls import redacted_urls
 from heliograph._util.randomness import rng
 from heliograph.catalog._mapping.outcome import find_failure
 from heliograph.catalog._model import ERROR_TYPE
-from heliograph.catalog._redaction.bound_redaction import redact_url_fields
+from heliograph.catalog._redaction.bound_rules import redact_url_fields
 from heliograph.metrics._aggregators import (
     FAILED,
     INVALID_TAG,
@@ -44,7 +44,7 @@ from heliograph.metrics._points import (
 from heliograph.metrics._series.forwarded_values import ExternalHistogram, ForwardedLastValue
 from heliograph.metrics._series.in_flight import InFlightSpans, count_in_flight
 from heliograph.metrics._series.past_totals import AccumulatedDeltas, are_totals_shown
-from heliograph.metrics._series.redaction import NO_REDACTION, Redaction, find_url_fields
+from heliograph.metrics._series.redaction import NO_REDACTION, MetricRedaction, find_url_fields
 from heliograph.metrics._series.update_statements import updater
 from heliograph.metrics._tag_values import (
     InvalidTagError,
@@ -467,7 +467,7 @@ class Table:
         event: str,
         measurements: Mapping[str, Any],
         metadata: Mapping[str, Any],
-        redaction: Redaction = NO_REDACTION,
+        redaction: MetricRedaction = NO_REDACTION,
     ) -> None:
         """Record an event with arbitrary contents, one definition at a time. Never raises."""
         try:
@@ -536,7 +536,7 @@ class Table:
         return not definition.inverted
 
     def resolve_tags(
-        self, event: str, metadata: Mapping[str, Any], redaction: Redaction = NO_REDACTION
+        self, event: str, metadata: Mapping[str, Any], redaction: MetricRedaction = NO_REDACTION
     ) -> tuple[tuple[Any, ...], Mapping[str, TagValue], bool]:
         """Return the row key, its attributes, and whether any tag value was invalid."""
         definition = self.definition
@@ -563,7 +563,7 @@ class Table:
         return key_of(self.tags, values), tags_of(self.tags, values), invalid
 
     def error(
-        self, event: str, metadata: Mapping[str, Any], redaction: Redaction = NO_REDACTION
+        self, event: str, metadata: Mapping[str, Any], redaction: MetricRedaction = NO_REDACTION
     ) -> str | None:
         """Return an event's `error.type`, or None for a success."""
         sources = self.definition.errors.get(event, ())

@@ -33,9 +33,9 @@ from opentelemetry.trace import (
 from heliograph import EMPTY
 from heliograph._core.context import bound, ever_bound
 from heliograph._core.spans import now
-from heliograph._redaction.url_redaction import HTTP_ROUTE
-from heliograph.catalog._redaction.bound_redaction import current_redactor
-from heliograph.catalog._redaction.export_redaction import observations
+from heliograph._secret_patterns.urls import HTTP_ROUTE
+from heliograph.catalog._redaction.bound_rules import current_redactor
+from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.catalog._redaction.sensitive_values import sensitive_texts
 from heliograph.otel._auto_instrumentation.request_outcomes import correct_outcome
 from heliograph.otel._process.hooks import guarded

@@ -17,7 +17,7 @@ from typing import Any, Final
 from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import bound, ever_bound
-from heliograph.catalog._redaction.bound_redaction import shared_redactor
+from heliograph.catalog._redaction.bound_rules import shared_rules
 from heliograph.otel._process.hooks import as_logging_frame, hook
 from heliograph.otel._recording.exceptions import span_tagged_on
 
@@ -72,7 +72,7 @@ def _add_fields(record: logging.LogRecord) -> None:
             fields["otelSpanID"] = f"{context.span_id:016x}"
             fields["otelTraceSampled"] = context.trace_flags.sampled
     if ever_bound and (bound_fields := bound()):
-        for name, value in shared_redactor.rules().masked(bound_fields).items():
+        for name, value in shared_rules.current().masked(bound_fields).items():
             fields.setdefault(name, value)
 
 

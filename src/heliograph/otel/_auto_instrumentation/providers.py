@@ -43,9 +43,10 @@ from opentelemetry.sdk.trace.sampling import Sampler
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
 from heliograph._core.context import ever_bound
+from heliograph._secret_patterns.truncation import redacted_sdk_urls
 from heliograph.catalog import Catalog
 from heliograph.catalog._mapping.exported import EXCEPTION_MESSAGE, EXCEPTION_STACKTRACE
-from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.catalog._redaction.sensitive_values import sensitive_texts
 from heliograph.metrics import Aggregate
 from heliograph.metrics._exponential_buckets import MAX_SCALE
@@ -83,7 +84,6 @@ from heliograph.otel._recording.current_span import SAMPLED
 from heliograph.otel._recording.exceptions import masked_attributes, masked_value
 from heliograph.otel._recording.handled_request import HandledRequest
 from heliograph.otel._recording.ids import RandomIds
-from heliograph.otel._recording.recorded_span import redacted_sdk_urls
 from heliograph.otel._recording.sdk_names import (
     LogRecordProcessor,
     SdkLoggerProvider,

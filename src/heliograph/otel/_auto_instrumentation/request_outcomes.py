@@ -18,10 +18,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
-from heliograph._redaction.url_redaction import HTTP_ROUTE
+from heliograph._secret_patterns.urls import HTTP_ROUTE
 from heliograph.catalog._mapping.exported import EXCEPTION_MESSAGE, EXCEPTION_TYPE
 from heliograph.catalog._model import ERROR_TYPE
-from heliograph.catalog._redaction.export_redaction import observations
+from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.otel._process.hooks import guarded
 
 if TYPE_CHECKING:

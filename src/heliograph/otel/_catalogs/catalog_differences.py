@@ -9,7 +9,7 @@ from dataclasses import fields
 from typing import Final
 
 from heliograph._core.policy import declare_policy, record
-from heliograph._redaction.url_redaction import HTTP_ROUTE, URL_ATTRIBUTES
+from heliograph._secret_patterns.urls import HTTP_ROUTE, URL_ATTRIBUTES
 from heliograph.catalog import Catalog
 from heliograph.catalog._model import Document
 from heliograph.metrics import Definition, from_catalog

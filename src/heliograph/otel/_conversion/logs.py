@@ -46,7 +46,7 @@ from heliograph.catalog._mapping.log_body import MAX_VALUE_LENGTH, format_body
 from heliograph.catalog._mapping.outcome import RESULT, find_failure, outcome_fields
 from heliograph.catalog._model import ERROR_TYPE, OUTCOME_TYPES, Document, EventSpec
 from heliograph.catalog._policy import restrict_event
-from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.catalog._redaction.sensitive_values import (
     remember_unrecorded,
     remember_values,

@@ -53,7 +53,7 @@ from heliograph.catalog._model import (
     SpanSpec,
 )
 from heliograph.catalog._policy import restrict_span
-from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.catalog._redaction.sensitive_values import remember_unrecorded, remember_values
 from heliograph.otel._process.forks import (
     PROCESS_INITIALIZED,

@@ -10,7 +10,7 @@ set arbitrary values, so those that OTLP can't represent, such as integers beyon
 strings.
 
 Spans and log records are redacted here, because every exporter and the disk buffer receive the
-result. See `heliograph.catalog._redaction.export_redaction`.
+result. See `heliograph.catalog._redaction.export_redactor`.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ from typing import TYPE_CHECKING, Any, Final
 from opentelemetry.trace import SpanContext, SpanKind, StatusCode
 
 from heliograph._util.otlp_requests import field_header, message, varint
-from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.otel._recording.attributes import AttributeLimits, free_value
 from heliograph.otel._recording.current_span import SpanIds
 from heliograph.otel._recording.sdk_names import EventLogRecord
 
 if TYPE_CHECKING:
-    from heliograph.catalog._redaction.export_redaction import Redactor
+    from heliograph.catalog._redaction.export_redactor import ExportRedactor
     from heliograph.otel._recording.sdk_names import ReadableLogRecord
 
 _INT64_LIMIT: Final = 2**63
@@ -67,7 +67,7 @@ def encode_logs(records: Iterable[ReadableLogRecord]) -> bytes:
 
 
 def _request(
-    items: Iterable[Any], encode: Callable[[Any, Redactor, _AttributeEncoder], bytes]
+    items: Iterable[Any], encode: Callable[[Any, ExportRedactor, _AttributeEncoder], bytes]
 ) -> bytes:
     redactor = current_redactor()
     fields = _redacting_encoder(redactor)
@@ -101,7 +101,7 @@ def _scope(scope: Any, encoded: Iterable[bytes]) -> bytes:
     return message(2, message(1, *fields), *encoded, string_field(3, scope.schema_url))
 
 
-def _span(span: Any, redactor: Redactor, fields: _AttributeEncoder) -> bytes:
+def _span(span: Any, redactor: ExportRedactor, fields: _AttributeEncoder) -> bytes:
     # A fast path for our own spans, which saves reading properties and creating span contexts.
     if issubclass(type(span), SpanIds) and span.has_only_basic_fields():
         context, parent, state, tail = span, span.under, b"", _BASIC_TAIL
@@ -127,7 +127,7 @@ def _span(span: Any, redactor: Redactor, fields: _AttributeEncoder) -> bytes:
     )
 
 
-def _rare_span_fields(span: Any, redactor: Redactor, fields: _AttributeEncoder) -> bytes:
+def _rare_span_fields(span: Any, redactor: ExportRedactor, fields: _AttributeEncoder) -> bytes:
     """Encode a span's events, links and dropped counts, which most spans don't have."""
     has_dropped = span.dropped_attributes or span.dropped_events or span.dropped_links
     if not (has_dropped or span.events or span.links):
@@ -153,7 +153,7 @@ def _status(code: StatusCode, description: str | None) -> bytes:
     return message(15, string_field(2, description), varint_field(3, code.value))
 
 
-def _event(event: Any, redactor: Redactor, fields: _AttributeEncoder) -> bytes:
+def _event(event: Any, redactor: ExportRedactor, fields: _AttributeEncoder) -> bytes:
     return b"".join(
         (
             fixed64_field(1, event.timestamp),
@@ -175,7 +175,9 @@ def _link(link: Any, fields: _AttributeEncoder) -> bytes:
     )
 
 
-def _log_record(item: ReadableLogRecord, redactor: Redactor, fields: _AttributeEncoder) -> bytes:
+def _log_record(
+    item: ReadableLogRecord, redactor: ExportRedactor, fields: _AttributeEncoder
+) -> bytes:
     record = item.log_record
     body = record.body if type(record) is EventLogRecord else redactor.message(record.body)
     severity = record.severity_number
@@ -241,7 +243,7 @@ def string_field(number: int, text: str | None) -> bytes:
 class _AttributeEncoder:
     """Encodes attributes, after redacting them if it has a redactor."""
 
-    def __init__(self, redactor: Redactor | None = None) -> None:
+    def __init__(self, redactor: ExportRedactor | None = None) -> None:
         # This is a closure, because it is faster than a method for the values that aren't cached.
         def pair(number: int, key: str, value: Any) -> bytes:
             if redactor is not None and key not in redactor.exempt:

@@ -15,7 +15,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary
 
-from heliograph._redaction.values import redact_text
+from heliograph._secret_patterns.scanner import redact_text
 from heliograph.otel._delivery.delivery_policy import (
     DeliveryPolicy,
     ExportResult,

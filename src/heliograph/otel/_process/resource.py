@@ -32,7 +32,7 @@ from opentelemetry.sdk.resources import (
 )
 from opentelemetry.sdk.version import __version__ as sdk_version
 
-from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.catalog._redaction.bound_rules import current_redactor
 
 if TYPE_CHECKING:
     from heliograph.metrics._shared.workers import Workers

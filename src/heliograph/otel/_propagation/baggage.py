@@ -39,7 +39,7 @@ from heliograph._plain import unwrapped
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog import Catalog
 from heliograph.catalog._model import Document
-from heliograph.catalog._redaction.bound_redaction import BoundRedactor, shared_redactor
+from heliograph.catalog._redaction.bound_rules import RuleCache, shared_rules
 from heliograph.otel._recording.current_span import CURRENT_CONTEXT
 from heliograph.otel._recording.exceptions import encodable
 from heliograph.otel._settings.propagation import get_global_textmap, set_global_textmap
@@ -67,7 +67,7 @@ class Baggage:
     """
 
     def __init__(self, catalog: Catalog, extra_accepted: Iterable[str] = ()) -> None:
-        self.redactor: BoundRedactor = BoundRedactor()
+        self.rules: RuleCache = RuleCache()
         self.declared: dict[str, str] = {}
         names = [extra_accepted] if isinstance(extra_accepted, str) else extra_accepted
         self._accepted = dict.fromkeys(names, "string")
@@ -80,7 +80,7 @@ class Baggage:
         ]
         baggage_types = {field.key: field.type for field in fields if field.context == "baggage"}
         accepted_types = {field.key: field.type for field in fields if field.key in self._accepted}
-        self.redactor.declare(*documents)
+        self.rules.declare(*documents)
         # The collections are replaced, because other threads may be iterating over them.
         self.declared = {**self.declared, **baggage_types}
         self._accepted = {**self._accepted, **accepted_types, **self.declared}
@@ -177,10 +177,8 @@ class _BoundFieldsPropagator(TextMapPropagator):
 
 def _sensitive_names(fields: Mapping[str, Any]) -> set[str]:
     """Return the names of the bound fields that any bridge withholds from baggage."""
-    redactors = [user.redactor for user in _attached] or [shared_redactor]
-    return {
-        name for redactor in redactors for name in redactor.rules().withheld(fields, exported=False)
-    }
+    caches = [user.rules for user in _attached] or [shared_rules]
+    return {name for cache in caches for name in cache.current().withheld(fields, exported=False)}
 
 
 def _find_header_users(propagator: TextMapPropagator) -> set[type]:

@@ -12,7 +12,6 @@ that is serialized for a `string` field, and in undeclared values.
 from __future__ import annotations
 
 import json
-import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
@@ -24,24 +23,25 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 from heliograph import Error
 from heliograph._plain import Limits as PlainLimits
 from heliograph._plain import number_of, plain, text_of, unwrapped
-from heliograph._redaction.url_redaction import (
+from heliograph._secret_patterns.scanner import mask_keys
+from heliograph._secret_patterns.truncation import SCAN_MARGIN, without_cut_url
+from heliograph._secret_patterns.urls import (
     HTTP_ROUTE,
     URL_ATTRIBUTES,
     redact_declared,
     redacted_urls,
     url_of,
 )
-from heliograph._redaction.values import SCAN_MARGIN, mask_keys
 from heliograph._util.public_classes import set_module
 from heliograph.catalog._mapping.exported import TRUNCATED, Attribute, AttributeType
 from heliograph.catalog._model import EventSpec, Use
-from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.otel._recording.declared_keys import DeclaredKeys
 from heliograph.otel._recording.exceptions import encodable
 from heliograph.otel._recording.omitted_values import OmittedValues, problem_of
 
 if TYPE_CHECKING:
-    from heliograph.catalog._redaction.export_redaction import Redactor
+    from heliograph.catalog._redaction.export_redactor import ExportRedactor
 
 Scalar: TypeAlias = "str | int | float | bool"
 Value: TypeAlias = (
@@ -208,15 +208,8 @@ def truncate_message(text: str, max_length: int) -> str:
     """Truncate a message after redacting it, since the encoder may not recognize a cut secret."""
     if len(text) <= max_length:
         return text
-    redacted: str = current_redactor().message(_without_cut_url(text, max_length + SCAN_MARGIN))
+    redacted: str = current_redactor().message(without_cut_url(text, max_length + SCAN_MARGIN))
     return redacted[:max_length]
-
-
-def _without_cut_url(text: str, max_length: int) -> str:
-    """Truncate a string, and mask a final URL, which may have been cut off before its `@`."""
-    if len(text) < max_length:
-        return text
-    return re.sub(r"://[^\s/]*+\Z", "://***", text[:max_length])
 
 
 def mark_truncated(attributes: Attributes, name: str) -> None:
@@ -256,7 +249,7 @@ def free_value(value: object, limits: AttributeLimits) -> Value:
 
 
 def convert_undeclared(
-    value: object, limits: AttributeLimits, redactor: Redactor
+    value: object, limits: AttributeLimits, redactor: ExportRedactor
 ) -> tuple[Value, bool]:
     """Return the redacted result of `free_value`, and whether the value was truncated."""
     if type(value) is str and len(value) <= limits.text:  # a fast path
@@ -333,7 +326,7 @@ def _serialize_redacted(
 ) -> tuple[str, bool]:
     """Serialize a value, and redact it before truncation can make a secret unrecognizable."""
     text, truncated = _serialize(value, _scan_limits(limits))
-    text = redact(_without_cut_url(text, _scan_limits(limits).text))
+    text = redact(without_cut_url(text, _scan_limits(limits).text))
     return text[: limits.text], truncated or len(text) > limits.text
 
 

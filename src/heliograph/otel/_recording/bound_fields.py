@@ -2,7 +2,7 @@
 """Export context-bound fields as attributes of spans and log records.
 
 A field that a catalog declares as a context field gets the declared attribute name and type. Other
-fields keep the name they were bound with. `heliograph.catalog._redaction.bound_redaction` decides
+fields keep the name they were bound with. `heliograph.catalog._redaction.bound_rules` decides
 which fields are omitted or redacted.
 """
 
@@ -20,7 +20,7 @@ from heliograph._core.policy import Policy, record
 from heliograph.catalog import Catalog
 from heliograph.catalog._mapping.exported import Attribute, attribute_type
 from heliograph.catalog._model import Document
-from heliograph.catalog._redaction.bound_redaction import BoundRedactor, BoundRules
+from heliograph.catalog._redaction.bound_rules import BoundRules, RuleCache
 from heliograph.catalog._redaction.lazy_values import INERT_TYPES, is_reading, read_guarded
 from heliograph.otel._recording.attributes import (
     AttributeLimits,
@@ -57,14 +57,14 @@ class BoundFields:
     ) -> None:
         self._unfit = unfit or OmittedValues()
         self._limits = limits or AttributeLimits()
-        self._redactor = BoundRedactor(catalog.documents)
+        self._rules = RuleCache(catalog.documents)
         # Cache the last conversion, because a request's events share their fields. The cache is a
         # single tuple so that threads replace it atomically.
         self._cache: tuple[Mapping[str, Any], Policy | None, Attributes] = (EMPTY, None, {})
 
     def declare(self, *documents: Document) -> None:
         """Apply the field declarations of more catalogs."""
-        self._redactor.declare(*documents)
+        self._rules.declare(*documents)
         self._cache = (EMPTY, None, {})
 
     def add(
@@ -127,7 +127,7 @@ class BoundFields:
 
     def _convert(self, fields: Mapping[str, Any]) -> Attributes:
         attributes: Attributes = {}
-        rules = self._redactor.rules()
+        rules = self._rules.current()
         for name, value in rules.visible(fields).items():
             self._convert_field(attributes, name, value, rules)
         return attributes

@@ -31,9 +31,9 @@ from opentelemetry.trace import (
 )
 
 from heliograph import EMPTY
-from heliograph._redaction.url_redaction import HTTP_ROUTE, URL_ATTRIBUTES, redacted_urls
+from heliograph._secret_patterns.urls import HTTP_ROUTE, URL_ATTRIBUTES, redacted_urls
 from heliograph.catalog._mapping.exported import TRUNCATED
-from heliograph.catalog._redaction.bound_redaction import current_redactor
+from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.catalog._redaction.sensitive_values import sensitive_texts
 from heliograph.otel._recording.exceptions import (
     masked_status,

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from heliograph.catalog._redaction.export_redaction import Redactor
+from heliograph.catalog._redaction.export_redactor import ExportRedactor
 from heliograph.otel._recording.attributes import (
     AttributeLimits,
     Attributes,
@@ -25,7 +25,9 @@ class ExtraFields:
         self._limits = limits
         self._unfit = unfit or OmittedValues()
 
-    def add(self, attributes: Attributes, name: str, value: object, redactor: Redactor) -> None:
+    def add(
+        self, attributes: Attributes, name: str, value: object, redactor: ExportRedactor
+    ) -> None:
         """Add a field unless it is secret. This raises whatever the value's methods raise."""
         if redactor.hides(name, value):
             self._unfit.note_secret(name)

@@ -15,7 +15,7 @@ from math import isfinite
 from typing import Any, Final
 
 from heliograph._plain import number_of, unwrapped
-from heliograph._redaction.values import redact_text
+from heliograph._secret_patterns.scanner import redact_text
 from heliograph._util.files.problems import shorten, single_line
 
 _log: Final = logging.getLogger("heliograph.otel")

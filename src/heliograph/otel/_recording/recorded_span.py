@@ -23,17 +23,17 @@ from opentelemetry.trace import Link, SpanContext, SpanKind, Status, StatusCode,
 
 from heliograph import EMPTY
 from heliograph._core.spans import now
-from heliograph._redaction.url_redaction import HTTP_ROUTE, REDACTED, URL_ATTRIBUTES, redacted_urls
+from heliograph._secret_patterns.truncation import redacted_sdk_urls
+from heliograph._secret_patterns.urls import HTTP_ROUTE, URL_ATTRIBUTES, redacted_urls
 from heliograph._util.class_names import qualified_name
-from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog._mapping.exported import (
     EXCEPTION_MESSAGE,
     EXCEPTION_STACKTRACE,
     EXCEPTION_TYPE,
     TRUNCATED,
 )
-from heliograph.catalog._redaction.bound_redaction import current_redactor
-from heliograph.catalog._redaction.export_redaction import Redactor, observations
+from heliograph.catalog._redaction.bound_rules import current_redactor
+from heliograph.catalog._redaction.export_redactor import ExportRedactor, observations
 from heliograph.catalog._redaction.sensitive_values import handled_texts, sensitive_texts
 from heliograph.otel._recording.attributes import Attributes, Extractor, coerce_name
 from heliograph.otel._recording.current_span import (
@@ -63,8 +63,6 @@ _log: Final = logging.getLogger("heliograph.otel")
 _KEEPS_FIRST_ERROR_DESCRIPTION: Final = hasattr(SdkSpan, "_accepts_status")
 _PRIMITIVE_TYPES: Final = frozenset({str, int, float, bool})
 _KEY_TYPES: Final = frozenset({str})
-# `scheme://user:password` without the `@` that would follow, unless the "password" is a port.
-_TRUNCATED_USERINFO: Final = lazy_pattern(r"://[^/?#@:[]*:(?!\d*$|\d+[?#;,\s])[^/@]*\Z")
 
 
 class Operation:
@@ -535,7 +533,7 @@ def _redacted(span: Any) -> Any:
     return _redacted_copy(span)
 
 
-def _redacted_copy(span: Any, redactor: Redactor | None = None) -> ReadableSpan:
+def _redacted_copy(span: Any, redactor: ExportRedactor | None = None) -> ReadableSpan:
     """Return a copy of a span whose URLs are redacted, and with a redactor, its other values too.
 
     This only uses the SDK's public API, so that a renamed private attribute can neither stop the
@@ -578,26 +576,7 @@ def _find_redactions(part: Any, route: object) -> Mapping[str, Any]:
     return redacted_sdk_urls(attributes)
 
 
-def redacted_sdk_urls(
-    attributes: Mapping[str, Any], max_length: int | None = None
-) -> dict[str, Any]:
-    """Return `redacted_urls` for attributes that the SDK may have truncated within a password.
-
-    Args:
-        attributes: The attributes.
-        max_length: The SDK's limit, if any string that has reached it may end in a URL.
-    """
-    changed = redacted_urls(attributes)
-    for name in attributes if max_length else URL_ATTRIBUTES.intersection(attributes):
-        text = attributes[name]
-        if isinstance(text, str) and (name in URL_ATTRIBUTES or len(text) == max_length):
-            text = changed.get(name, text)
-            if match := _TRUNCATED_USERINFO.search(text):
-                changed[name] = f"{text[: match.start()]}://{REDACTED}"
-    return changed
-
-
-def _redact_attributes(part: Any, route: object, redactor: Redactor | None) -> Any:
+def _redact_attributes(part: Any, route: object, redactor: ExportRedactor | None) -> Any:
     """Return a redacted copy of the attributes of a span, event or link."""
     attributes: Any = {**(part.attributes or EMPTY), **_find_redactions(part, route)}
     if redactor is not None:

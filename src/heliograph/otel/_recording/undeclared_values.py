@@ -20,15 +20,16 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from heliograph import Error, Ok
 from heliograph._core.policy import Policy, record
 from heliograph._core.spans import SPAN_CONTEXT
-from heliograph._redaction.url_redaction import is_secret
-from heliograph._redaction.values import SCAN_MARGIN, is_plain_word
+from heliograph._secret_patterns.scanner import is_plain_word
+from heliograph._secret_patterns.truncation import SCAN_MARGIN
+from heliograph._secret_patterns.urls import is_secret
 from heliograph._util.class_names import qualified_name
 from heliograph.catalog._inference.naming import NAME, candidates, clean
 from heliograph.catalog._inference.scalars import TYPE_NAMES, to_scalar
 from heliograph.catalog._mapping.exported import EXCEPTION_TYPE
 from heliograph.catalog._model import STANDARD_MEASUREMENTS, STANDARD_METADATA, Document, EventSpec
-from heliograph.catalog._redaction.bound_redaction import current_redactor
-from heliograph.catalog._redaction.export_redaction import observations
+from heliograph.catalog._redaction.bound_rules import current_redactor
+from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.otel._recording.attributes import (
     Attributes,
     Conversion,

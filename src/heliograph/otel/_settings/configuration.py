@@ -32,7 +32,7 @@ from opentelemetry.trace import TracerProvider
 
 from heliograph import Telemetry, default
 from heliograph._plain import number_of, text_of, unwrapped
-from heliograph._redaction.values import redact_text
+from heliograph._secret_patterns.scanner import redact_text
 from heliograph._util.flags import SPELLINGS, parse_flag
 from heliograph._util.import_errors import manual_hint
 from heliograph._util.lazy_patterns import lazy_pattern

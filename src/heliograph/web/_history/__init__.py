@@ -3,9 +3,9 @@
 
 from __future__ import annotations
 
-from heliograph.catalog._redaction.local_views import Secrets
+from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 from heliograph.web._history.batches import Series
 from heliograph.web._history.history import History
 from heliograph.web._history.worker import Worker
 
-__all__ = ["History", "Secrets", "Series", "Worker"]
+__all__ = ["DisplayRedactor", "History", "Series", "Worker"]

@@ -17,7 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any, Final
 
-from heliograph.catalog._redaction.local_views import Secrets
+from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 from heliograph.metrics.errors import DirectoryError
 from heliograph.web._history.batches import Batch, EncodedBatch, Series
 from heliograph.web._history.common_values import in_common
@@ -57,7 +57,7 @@ class History:
 
     Args:
         file: The path of the database, or a function that returns it on demand.
-        secrets: Redacts data before it is stored.
+        redactor: Redacts data before it is stored.
         slow: The duration in seconds at which a trace counts as slow.
         size: The maximum size of the file in bytes.
         fields: Additional attributes by which requests can be filtered.
@@ -73,7 +73,7 @@ class History:
     def __init__(
         self,
         file: Path | Callable[[], Path],
-        secrets: Secrets | None = None,
+        redactor: DisplayRedactor | None = None,
         *,
         slow: float = 1.0,
         size: int = 256 * 2**20,
@@ -85,7 +85,7 @@ class History:
         self._has_reported_invalid_item = False
         self._received: set[tuple[str, str]] = set()
         self._received_earlier: set[tuple[str, str]] = set()
-        self._secrets = secrets or Secrets()
+        self._redactor = redactor or DisplayRedactor()
         self.slow = slow
         self.pages = max(_MIN_PAGES, size // _PAGE_SIZE_BYTES)
 
@@ -202,7 +202,7 @@ class History:
 
     def _sanitize(self, item: Mapping[str, Any]) -> dict[str, Any]:
         """Return a copy of an item that is redacted and can be encoded as UTF-8."""
-        sanitized: dict[str, Any] = escape_surrogates(self._secrets.cleaned(item))
+        sanitized: dict[str, Any] = escape_surrogates(self._redactor.record(item))
         return sanitized
 
     def prune(self, every: float = 0.0) -> None:

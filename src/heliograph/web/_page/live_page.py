@@ -22,7 +22,7 @@ from heliograph.metrics.errors import DirectoryError
 from heliograph.otel._auto_instrumentation.providers import is_bridge_provider
 from heliograph.otel._bridge import Bridge
 from heliograph.otel._process.bridge_registry import running_bridges
-from heliograph.web._history import History, Secrets
+from heliograph.web._history import DisplayRedactor, History
 from heliograph.web._history.database import FILE_NAME
 from heliograph.web._history.recorder import Recorder
 from heliograph.web._metrics_endpoint import show_metrics
@@ -88,7 +88,9 @@ def _start_recording(page: Page) -> tuple[History, Recorder]:
     named = page.named()
     directory = None if named is None else named.resolve()
     if directory not in _recorders:
-        history = History(_DatabaseFile(page), create_secrets(), slow=page.slow, fields=page.fields)
+        history = History(
+            _DatabaseFile(page), create_redactor(), slow=page.slow, fields=page.fields
+        )
         _recorders[directory] = history, Recorder(history)
     history, recorder = _recorders[directory]
     history.add_fields(page.fields)
@@ -205,10 +207,10 @@ def _missing_packages() -> Sequence[str]:
     return missing_packages()
 
 
-def create_secrets() -> Secrets:
+def create_redactor() -> DisplayRedactor:
     """Return a redactor that omits the sensitive attributes of every catalog the process knows."""
     discover_catalogs()
-    return Secrets(lambda: record.policy.sensitive_attributes)
+    return DisplayRedactor(lambda: record.policy.sensitive_attributes)
 
 
 def shown_catalogs() -> dict[str, Any]:

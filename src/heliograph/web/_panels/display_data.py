@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph._plain import Limits, Plain, pairs, plain, rendered
-from heliograph._redaction.values import ValueRedactor, redact_text
+from heliograph._secret_patterns.scanner import SecretScanner, redact_text
 from heliograph.catalog._mapping.log_body import is_derived_body
 from heliograph.web._panels.calls import (
     MAX_STATEMENT_LENGTH,
@@ -64,7 +64,7 @@ _LIMITS: Final = Limits(
     text=400,
     nodes=256,
     before_truncation=_redact_head,
-    decode=ValueRedactor().decode,
+    decode=SecretScanner().decode,
 )
 _STATEMENT_LIMITS: Final = Limits(text=MAX_STATEMENT_LENGTH, before_truncation=_redact_head)
 

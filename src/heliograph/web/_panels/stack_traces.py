@@ -28,7 +28,7 @@ from itertools import groupby
 from pathlib import Path
 from typing import Final, Literal, NamedTuple, TypeAlias
 
-from heliograph.catalog._redaction.local_views import Secrets
+from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 from heliograph.web._panels.application_packages import application_packages
 
 # In an exception group, each line starts with a margin such as "    | ".
@@ -75,7 +75,7 @@ _MAX_FOLDED_LOCATIONS: Final = 100
 _MAX_LOCATION_LENGTH: Final = 120
 
 # The history redacts the result again, because only it knows the routes with secret parameters.
-_SECRETS: Final = Secrets()
+_REDACTOR: Final = DisplayRedactor()
 
 
 class DisplayLine(NamedTuple):
@@ -262,7 +262,7 @@ def prepare_stack_trace(text: str) -> str:
 
 
 def _redact_and_shorten(lines: Iterable[str], max_length: int) -> str:
-    text = _SECRETS.text("\n".join(lines))
+    text = _REDACTOR.text("\n".join(lines))
     return text if len(text) <= max_length else text[: max_length - 1] + _ELLIPSIS
 
 

@@ -19,8 +19,8 @@ from collections.abc import Callable, Collection, Container, Iterable, Mapping
 from functools import lru_cache, partial
 from typing import Any, Final, NamedTuple, get_args
 
-from heliograph._redaction.url_redaction import REDACTED, is_secret
-from heliograph._redaction.values import is_secret_field
+from heliograph._secret_patterns.scanner import is_secret_field
+from heliograph._secret_patterns.urls import REDACTED, is_secret
 from heliograph._util.files.problems import listing
 from heliograph.apps.collect._conformance.expected import (
     TYPES,

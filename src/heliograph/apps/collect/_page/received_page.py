@@ -21,7 +21,7 @@ from heliograph.metrics.errors import DirectoryError
 from heliograph.web._history import History, Series, Worker
 from heliograph.web._history.database import FILE_NAME
 from heliograph.web._page.generated_token import load_token
-from heliograph.web._page.live_page import create_secrets, shown_catalogs
+from heliograph.web._page.live_page import create_redactor, shown_catalogs
 from heliograph.web._page.page_routes import page_routes
 from heliograph.web._page.settings import create_temporary_directory, restore_directory
 
@@ -69,7 +69,7 @@ class ReceivedPage:
         with ExitStack() as opened:
             directory = Path(opened.enter_context(create_temporary_directory()))
             self.history = History(
-                lambda: restore_directory(directory) / FILE_NAME, create_secrets()
+                lambda: restore_directory(directory) / FILE_NAME, create_redactor()
             )
             routes = page_routes(self.history, shown_catalogs, received=True)
             serve = protect_page(routes, self._token)

@@ -20,18 +20,18 @@ from functools import cached_property
 from typing import Any, Final
 
 from heliograph._core.policy import Policy
-from heliograph._redaction.url_redaction import (
+from heliograph._secret_patterns.scanner import (
+    MAX_CACHED_TEXT_LENGTH,
+    SecretScanner,
+    is_secret_field,
+    redact_text,
+)
+from heliograph._secret_patterns.urls import (
     HTTP_ROUTE,
     REDACTED,
     URL_ATTRIBUTES,
     is_secret,
     redacted_urls,
-)
-from heliograph._redaction.values import (
-    MAX_CACHED_TEXT_LENGTH,
-    ValueRedactor,
-    is_secret_field,
-    redact_text,
 )
 from heliograph._util.files.problems import shorten, single_line
 from heliograph._util.flags import parse_flag
@@ -67,7 +67,7 @@ _MAX_LOGGED_NAME_LENGTH: Final = 100
 
 
 class Observations:
-    """What the process has learned about its attributes, which outlives any one `Redactor`.
+    """What the process has learned about its attributes, which outlives any one `ExportRedactor`.
 
     Attributes:
         routes: The routes of the requests so far.
@@ -103,7 +103,7 @@ class Observations:
 observations: Final = Observations()
 
 
-class Redactor:
+class ExportRedactor:
     """Applies the rule, for as long as the known catalogs stay the same.
 
     Args:
@@ -116,8 +116,8 @@ class Redactor:
     """
 
     def __init__(self, policy: Policy, keys: frozenset[str]) -> None:
-        self.values: ValueRedactor = ValueRedactor(keys, _is_search_enabled())
-        self.declared_values: ValueRedactor = ValueRedactor(keys, finds_secrets=False)
+        self.values: SecretScanner = SecretScanner(keys, _is_search_enabled())
+        self.declared_values: SecretScanner = SecretScanner(keys, finds_secrets=False)
         self._policy = policy
 
     @cached_property

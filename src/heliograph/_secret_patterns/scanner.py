@@ -4,22 +4,20 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
 
 from heliograph._plain import WIDE, Limits, Plain, plain
-from heliograph._redaction import text_patterns as patterns
-from heliograph._redaction.url_redaction import REDACTED, is_secret, url_of
+from heliograph._secret_patterns import text as patterns
+from heliograph._secret_patterns.truncation import SCAN_MARGIN
+from heliograph._secret_patterns.urls import REDACTED, is_secret, url_of
 from heliograph._util.lazy_patterns import lazy_pattern
 
 MAX_CACHED_TEXT_LENGTH: Final = 1024
 """The results for strings up to this length are cached."""
-SCAN_MARGIN: Final = 4096
-"""Redaction scans this many characters beyond a length limit, because a string that is truncated
-in the middle of a password may no longer be recognizable as containing one."""
 
 # The ASCII ranges are redundant, but `re` tests them faster than `\w`.
 _SINGLE_WORD: Final = lazy_pattern(r"[a-zA-Z0-9_.\w-]{1,128}+")
@@ -63,7 +61,7 @@ def is_plain_word(text: str) -> bool:
     return not ("eyJ" in text or "s" in text or "g" in text or "x" in text or "I" in text)
 
 
-class ValueRedactor(NamedTuple):
+class SecretScanner(NamedTuple):
     """Redacts strings and the values that contain them.
 
     Attributes:
@@ -115,6 +113,19 @@ class ValueRedactor(NamedTuple):
         redacted = self.value(simplified)
         return value if redacted == simplified else redacted
 
+    def fields(self, values: Mapping[str, Any], declared: Collection[str]) -> dict[str, Any]:
+        """Redact an event's values for a `repr`. One with nothing to hide stays the same object."""
+        redacted = {**values}
+        for key, value in values.items():
+            simplified = self.simplify(value)
+            if value is not None and key not in declared and is_secret_field(str(key), value):
+                redacted[key] = REDACTED
+                continue
+            masked = self.value(simplified)
+            if masked != simplified or not self.is_safe_to_print(value):
+                redacted[key] = masked
+        return redacted
+
     def simplify(self, value: object, *, messages: bool = True) -> Plain:
         """Convert a value like `plain`, but so that `value` can still recognize its secrets."""
         limits = Limits(
@@ -156,26 +167,26 @@ class ValueRedactor(NamedTuple):
         return None if redacted == text else redacted
 
 
-redact_text: Final = ValueRedactor().text
+redact_text: Final = SecretScanner().text
 """Redact the values that follow a secret name or have the format of a credential."""
 
 
-def _redact_text(redactor: ValueRedactor, text: str) -> str:
-    redacted = _apply_patterns(redactor, text)
+def _redact_text(scanner: SecretScanner, text: str) -> str:
+    redacted = _apply_patterns(scanner, text)
     if redacted == text:
         return text  # most text has no secret, so its structure doesn't matter
     if text.lstrip().startswith(("{", "[")):
         with suppress(ValueError, RecursionError):
             parsed = json.loads(text, object_pairs_hook=_reject_repeated_keys)
-            masked = redactor.value(parsed)
+            masked = scanner.value(parsed)
             return text if masked == parsed else json.dumps(masked, ensure_ascii=text.isascii())
     parts: list[str] = []
     consumed = 0
     for code in _CODE.finditer(text):
-        parts.append(_apply_patterns(redactor, text[consumed : code.start()]))
-        parts.append(_apply_patterns(redactor, code[0], "python" if code["indent"] else "sql"))
+        parts.append(_apply_patterns(scanner, text[consumed : code.start()]))
+        parts.append(_apply_patterns(scanner, code[0], "python" if code["indent"] else "sql"))
         consumed = code.end()
-    return "".join(parts) + _apply_patterns(redactor, text[consumed:]) if parts else redacted
+    return "".join(parts) + _apply_patterns(scanner, text[consumed:]) if parts else redacted
 
 
 def _reject_repeated_keys(items: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -190,10 +201,10 @@ def _reject_repeated_keys(items: list[tuple[str, Any]]) -> dict[str, Any]:
 _redact_text_cached: Final = lru_cache(4096)(_redact_text)
 
 
-def _apply_patterns(redactor: ValueRedactor, text: str, syntax: patterns.Syntax = "text") -> str:
-    if redactor.keys:
-        text = patterns.mask_printed_keys(text, redactor.keys, syntax)
-    return patterns.redact_secrets(text, syntax) if redactor.finds_secrets else text
+def _apply_patterns(scanner: SecretScanner, text: str, syntax: patterns.Syntax = "text") -> str:
+    if scanner.keys:
+        text = patterns.mask_printed_keys(text, scanner.keys, syntax)
+    return patterns.redact_secrets(text, syntax) if scanner.finds_secrets else text
 
 
 def redact_printed_fields(text: str, names: frozenset[str]) -> str:

@@ -17,11 +17,11 @@ from typing import Any, Final
 from heliograph import Error
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._plain import STRINGIFIED_TYPES, WIDE, Plain
-from heliograph._redaction.url_redaction import REDACTED, redact_declared
-from heliograph._redaction.values import SCAN_MARGIN
+from heliograph._secret_patterns.truncation import SCAN_MARGIN
+from heliograph._secret_patterns.urls import REDACTED, redact_declared
 from heliograph.catalog._mapping.exported import REPORTS
-from heliograph.catalog._redaction.bound_redaction import BoundRedactor
-from heliograph.catalog._redaction.export_redaction import observations
+from heliograph.catalog._redaction.bound_rules import RuleCache
+from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.catalog._redaction.sensitive_values import (
     find_exceptions,
     remember_values,
@@ -35,7 +35,7 @@ _STANDARD_KEYS: Final = frozenset({SPAN_CONTEXT, "duration", "monotonic_time", "
 _MAX_SCANNED_LENGTH: Final = WIDE.text + SCAN_MARGIN
 
 
-class FieldRedactor:
+class HandlerRedactor:
     """Redacts the fields of one handler's events.
 
     Args:
@@ -43,8 +43,8 @@ class FieldRedactor:
         exported: Whether the handler's output may be exported, so that `attribute: none` applies.
     """
 
-    def __init__(self, rules: BoundRedactor, *, exported: bool) -> None:
-        self._get_rules = rules.rules
+    def __init__(self, rules: RuleCache, *, exported: bool) -> None:
+        self._get_rules = rules.current
         self._exported = exported
 
     def quoted_values(

@@ -9,7 +9,7 @@ The rules are:
     log handler may export them.
 *   The same names are masked as keys inside another field's mappings and lists.
 *   A URL is redacted, except in baggage, which another service needs unchanged.
-*   The secrets of an undeclared field are masked, except in baggage. See `export_redaction`.
+*   The secrets of an undeclared field are masked, except in baggage. See `export_redactor`.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from typing import Any, Final, TypeAlias
 from heliograph._core.declared_catalogs import bridges
 from heliograph._core.policy import Policy, record
 from heliograph._core.values import EMPTY, Error, Ok
-from heliograph._redaction.url_redaction import HTTP_ROUTE, REDACTED, URL_ATTRIBUTES, redacted_urls
-from heliograph._redaction.values import ValueRedactor, mask_keys
+from heliograph._secret_patterns.scanner import SecretScanner, mask_keys
+from heliograph._secret_patterns.urls import HTTP_ROUTE, REDACTED, URL_ATTRIBUTES, redacted_urls
 from heliograph.catalog._mapping.exported import sensitive_keys
 from heliograph.catalog._model import Document, FieldSpec
-from heliograph.catalog._redaction.export_redaction import Redactor, observations
+from heliograph.catalog._redaction.export_redactor import ExportRedactor, observations
 
 _Fields: TypeAlias = Mapping[str, Any]
 
@@ -83,8 +83,8 @@ class BoundRules:
             ),
         )
 
-        self.redactor: Redactor = Redactor(policy, self.unexported)
-        self.local_redactor: Redactor = Redactor(policy, self._sensitive)
+        self.redactor: ExportRedactor = ExportRedactor(policy, self.unexported)
+        self.local_redactor: ExportRedactor = ExportRedactor(policy, self._sensitive)
 
         attributes = [
             *((name, name) for name in _URL_AND_ROUTE_ATTRIBUTES),
@@ -132,7 +132,7 @@ class BoundRules:
         if names := (self.unexported if exported else self._sensitive).union(keys):
             for name, value in fields.items():
                 if issubclass(type(value), (Mapping, MutableSequence, tuple, Ok, Error)):
-                    simplified = ValueRedactor(names).simplify(value, messages=messages)
+                    simplified = SecretScanner(names).simplify(value, messages=messages)
                     if (masked := mask_keys(simplified, names)) != simplified:
                         fields = {**fields, name: masked}
         return fields
@@ -180,7 +180,7 @@ class BoundRules:
         return url_fields
 
 
-class BoundRedactor:
+class RuleCache:
     """Keeps one consumer's `BoundRules` up to date as catalogs become known or are exported.
 
     Args:
@@ -196,7 +196,7 @@ class BoundRedactor:
         """Add to the consumer's own catalogs."""
         self._documents += documents
 
-    def rules(self) -> BoundRules:
+    def current(self) -> BoundRules:
         """Return the current rules, which are the same object until a catalog changes them."""
         policy = record.policy
         documents = self._documents
@@ -211,18 +211,18 @@ class BoundRedactor:
         return rules
 
 
-shared_redactor: Final = BoundRedactor()
-"""The redactor of the consumers that have no catalogs of their own, such as log lines."""
+shared_rules: Final = RuleCache()
+"""The rules of the consumers that have no catalogs of their own, such as log lines."""
 
 
-def current_redactor() -> Redactor:
+def current_redactor() -> ExportRedactor:
     """Return the redactor for the catalogs that are known now."""
-    return shared_redactor.rules().redactor
+    return shared_rules.current().redactor
 
 
 def is_masked_binding(name: str, value: object, fields: _Fields) -> bool:
     """Return whether a log record's value is the masked or redacted copy of a bound field."""
-    masked = shared_redactor.rules().masked(fields)[name]
+    masked = shared_rules.current().masked(fields)[name]
     if masked is fields[name] or type(value) is not type(masked):
         return False
     return bool(value == masked)

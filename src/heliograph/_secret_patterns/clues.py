@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Quick tests that let `text_patterns` skip its slow patterns for most text.
+"""Quick tests that let the `text` module skip its slow patterns for most text.
 
 Every exported message is searched, including prompts of many kilobytes. `re` is over ten times as
 fast for a pattern that starts with a literal character, so these tests start at a delimiter. To
@@ -15,7 +15,7 @@ from functools import lru_cache
 from string import ascii_lowercase, ascii_uppercase
 from typing import Final
 
-from heliograph._redaction.url_redaction import is_secret
+from heliograph._secret_patterns.urls import is_secret
 from heliograph._util.lazy_patterns import lazy_pattern
 
 _FOLDING: Final = bytes.maketrans(

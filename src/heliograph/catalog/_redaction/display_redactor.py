@@ -6,9 +6,9 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from heliograph._redaction import text_patterns as patterns
-from heliograph._redaction.url_redaction import HTTP_ROUTE, redacted_urls
-from heliograph._redaction.values import is_secret_field, redact_items, redact_text
+from heliograph._secret_patterns import text as patterns
+from heliograph._secret_patterns.scanner import is_secret_field, redact_items, redact_text
+from heliograph._secret_patterns.urls import HTTP_ROUTE, redacted_urls
 from heliograph.catalog._model import Document, EventSpec
 from heliograph.catalog._redaction.secret_routes import SecretRoutes
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _DATA_KEYS: Final = frozenset({"attributes", "body", "message", "name"})
 
 
-class Secrets:
+class DisplayRedactor:
     """Redacts spans, log records and metric series before they are stored or printed.
 
     Unlike the export's redaction, this also applies to declared fields, names and metric tags, and
@@ -41,7 +41,7 @@ class Secrets:
         self._sensitive_names = names() if callable(names) else frozenset(names)
         self._routes = SecretRoutes()
 
-    def cleaned(self, made: Mapping[str, Any]) -> dict[str, Any]:
+    def record(self, item: Mapping[str, Any]) -> dict[str, Any]:
         """Return a redacted copy of a span, log record or series from `_panels.display_data`."""
         if (
             callable(self._name_source)
@@ -50,13 +50,13 @@ class Secrets:
             # Names are never removed, because the last spans arrive after their bridge shut down.
             self._sensitive_names |= names
         copy = {
-            key: self._redact_value(made[key]) if key in _DATA_KEYS else made[key] for key in made
+            key: self._redact_value(item[key]) if key in _DATA_KEYS else item[key] for key in item
         }
-        if "events" in made:
-            copy["events"] = [self.cleaned(event) for event in made["events"]]
+        if "events" in item:
+            copy["events"] = [self.record(event) for event in item["events"]]
         return copy
 
-    def without(self, attributes: Mapping[str, Any]) -> dict[str, Any]:
+    def attributes(self, attributes: Mapping[str, Any]) -> dict[str, Any]:
         """Return the attributes whose names are not secret, with their values redacted."""
         self._routes.remember(attributes.get(HTTP_ROUTE))
         return {
@@ -74,7 +74,7 @@ class Secrets:
         if isinstance(value, str):
             return self.text(value)
         if isinstance(value, dict):
-            return self.without(value)
+            return self.attributes(value)
         return redact_items(value, self._redact_value) if isinstance(value, list) else value
 
 

@@ -11,7 +11,7 @@ A secret is recognized in one of three ways:
 
 The input is often controlled by a client, so every function must take linear time. Each pattern
 therefore starts at a delimiter that the rest of the pattern can't consume, or always succeeds. For
-speed, a slow pattern is only applied after a quick test, such as those in `secret_clues`.
+speed, a slow pattern is only applied after a quick test, such as those in `clues`.
 """
 
 from __future__ import annotations
@@ -22,9 +22,8 @@ from functools import partial
 from typing import Final, Literal, TypeAlias
 from urllib.parse import quote, unquote
 
-from heliograph._redaction import secret_clues as clues
-from heliograph._redaction import url_redaction as urls
-from heliograph._redaction.url_redaction import REDACTED, is_secret
+from heliograph._secret_patterns import clues, urls
+from heliograph._secret_patterns.urls import REDACTED, is_secret
 from heliograph._util.lazy_patterns import lazy_pattern
 
 Syntax: TypeAlias = Literal["text", "python", "sql"]
