@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import partial
-from traceback import StackSummary, format_exception
+from traceback import StackSummary
 from typing import Any, Final
 
 from heliograph import Error
@@ -19,6 +19,7 @@ from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._plain import STRINGIFIED_TYPES, WIDE, Plain
 from heliograph._secret_patterns.truncation import SCAN_MARGIN
 from heliograph._secret_patterns.urls import REDACTED, redact_declared
+from heliograph._util.tracebacks import format_traceback
 from heliograph.catalog._mapping.exported import REPORTS
 from heliograph.catalog._redaction.bound_rules import RuleCache
 from heliograph.catalog._redaction.export_redactor import observations
@@ -113,7 +114,7 @@ class HandlerRedactor:
 
     def redacted_traceback(self, exception: BaseException) -> str | None:
         """Return an exception's redacted traceback, or None if it has nothing to hide."""
-        text = "".join(format_exception(exception)).rstrip()
+        text = format_traceback(exception).rstrip()
         masked = mask_texts(text, sensitive_texts(exception))
         redacted: str = self._get_rules().redactor.message(masked)
         return None if redacted == text else redacted

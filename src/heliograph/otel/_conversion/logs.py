@@ -32,6 +32,7 @@ from heliograph._core.policy import Policy
 from heliograph._core.policy import record as policy_record
 from heliograph._core.spans import now, wall_clock
 from heliograph._util.class_names import qualified_name
+from heliograph._util.tracebacks import format_stack
 from heliograph.catalog import Catalog
 from heliograph.catalog._mapping.exported import (
     EXCEPTION_MESSAGE,
@@ -482,7 +483,7 @@ def _add_exception_attributes(
                     add_text(attributes, EXCEPTION_STACKTRACE, text, limits.stacktrace)
                 elif isinstance(value, StackSummary):
                     if with_source:
-                        text = mask_texts("".join(value.format()), sensitive_texts(exception))
+                        text = mask_texts(format_stack(value), sensitive_texts(exception))
                     else:
                         text = format_locations(value)
                     _add_frames(attributes, text + format_causes(exception), limits.stacktrace)
