@@ -123,7 +123,7 @@ def test_structlog_json_lines_are_parsed_into_attributes(
     finally:
         structlog.reset_defaults()
     long = json.dumps({"event": "x" * 65_536})
-    others = ['{"box": "B4"}', '{"event": "cut o', '{"event": {}}', long]
+    others = ['{"box": "B4"}', '{"event": "cut o', '{"event": {}}', '{"event": "a"} b', long]
     for each in others:
         log.warning(each)
 

@@ -9,7 +9,11 @@ from heliograph import Telemetry
 from heliograph.catalog._mapping.exported import TRUNCATED
 from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.metrics._series.values_without_events import scalars
-from heliograph.otel._recording.attributes import AttributeLimits, merge_attributes
+from heliograph.otel._recording.attributes import (
+    AttributeLimits,
+    convert_undeclared,
+    merge_attributes,
+)
 from heliograph.otel._recording.extra_fields import ExtraFields
 from heliograph.otel._recording.omitted_values import OmittedValues
 from tests.support.exporting import exporting
@@ -23,6 +27,29 @@ def convert(fields, unfit=None, **limits):
     for name, value in fields.items():
         converter.add(attributes, name, value, current_redactor())
     return attributes
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        True,
+        0.5,
+        2**63 - 1,
+        2**63,
+        -(2**63),
+        -(2**63) - 1,
+        "",
+        "card",
+        "x" * 9,
+        "é",
+        "\ud800",
+        "a b",
+    ],
+)
+def test_extra_field_equals_the_general_conversion(value):
+    expected, _ = convert_undeclared(value, AttributeLimits(text=8), current_redactor())
+    converted = convert({"note": value}, text=8)["note"]
+    assert (converted, type(converted)) == (expected, type(expected))
 
 
 def secret_warnings(caplog):

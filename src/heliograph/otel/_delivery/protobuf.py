@@ -30,7 +30,7 @@ from heliograph.otel._recording.sdk_names import EventLogRecord
 
 if TYPE_CHECKING:
     from heliograph.catalog._redaction.export_redactor import ExportRedactor
-    from heliograph.otel._recording.sdk_names import ReadableLogRecord
+    from heliograph.otel._recording.sdk_names import ReadableLogRecord, SeverityNumber
 
 _INT64_LIMIT: Final = 2**63
 _LIMITS: Final = AttributeLimits()
@@ -44,13 +44,18 @@ FLAG_IS_REMOTE: Final = 0x200
 _fixed32: Final = struct.Struct("<I").pack
 _fixed64: Final = struct.Struct("<Q").pack
 _double: Final = struct.Struct("<d").pack
-# A span's fixed-size fields are packed together, for speed. A header is a tag and a length.
+# Fixed-size fields are packed together, for speed. A header is a tag and a length.
 _TRACE_ID_HEADER: Final = bytes([1 << 3 | 2, 16])
 _SPAN_ID_HEADER: Final = bytes([2 << 3 | 2, 8])
 _PARENT_ID_HEADER: Final = bytes([4 << 3 | 2, 8])
 _START_TIME_TAG: Final = 7 << 3 | 1
 _END_TIME_TAG: Final = 8 << 3 | 1
+_LOG_TRACE_ID_HEADER: Final = bytes([9 << 3 | 2, 16])
+_LOG_SPAN_ID_HEADER: Final = bytes([10 << 3 | 2, 8])
+_LOG_TIME_TAG: Final = 1 << 3 | 1
+_OBSERVED_TIME_TAG: Final = 11 << 3 | 1
 _pack_span_ids: Final = struct.Struct(">2s16s2sQ").pack
+_pack_time: Final = struct.Struct("<BQ").pack
 _pack_span_times: Final = struct.Struct("<BQBQ").pack
 # An unset status, and the flags of a span whose parent is not remote.
 _BASIC_TAIL: Final = message(15) + varint(16 << 3 | 5) + _fixed32(_FLAG_HAS_IS_REMOTE)
@@ -180,22 +185,34 @@ def _log_record(
 ) -> bytes:
     record = item.log_record
     body = record.body if type(record) is EventLogRecord else redactor.message(record.body)
-    severity = record.severity_number
-    ids = _ids(9, record.trace_id, 10, record.span_id) if record.trace_id else b""
+    encoded_body = _value(body)
+    time = record.timestamp
+    observed_time = record.observed_timestamp
+    dropped = 0 if type(record.attributes) is dict else item.dropped_attributes  # a slow property
+    ids = b""
+    if record.trace_id:
+        trace_id = record.trace_id.to_bytes(16)
+        ids = _pack_span_ids(_LOG_TRACE_ID_HEADER, trace_id, _LOG_SPAN_ID_HEADER, record.span_id)
+    # This is a hot path, so absent fields are skipped without a call.
     return b"".join(
         (
-            fixed64_field(1, record.timestamp),
-            varint_field(2, 0 if severity is None else severity.value),
-            string_field(3, record.severity_text),
-            message(5, _value(body)),
+            _pack_time(_LOG_TIME_TAG, time) if time else b"",
+            _severity(record.severity_number, record.severity_text),
+            field_header(5, len(encoded_body)),
+            encoded_body,
             fields.encode(6, record.attributes),
-            varint_field(7, item.dropped_attributes),
-            _flags(8, record.trace_flags),
+            varint_field(7, dropped) if dropped else b"",
+            _flags(8, record.trace_flags) if record.trace_flags else b"",
             ids,
-            fixed64_field(11, record.observed_timestamp),
-            string_field(12, record.event_name),
+            _pack_time(_OBSERVED_TIME_TAG, observed_time) if observed_time else b"",
+            string_field(12, record.event_name) if record.event_name else b"",
         )
     )
+
+
+@lru_cache(64)
+def _severity(number: SeverityNumber | None, text: str | None) -> bytes:
+    return varint_field(2, 0 if number is None else number.value) + string_field(3, text)
 
 
 # -- Fields ----------------------------------------------------------------------------------------
@@ -254,7 +271,8 @@ class _AttributeEncoder:
         self._pair = pair
         # Most strings and integers repeat from span to span, such as a method, a port or a device.
         self._cached_pair = lru_cache(2048)(pair)
-        # So do tuples of strings, such as the names of the values in each read from a device.
+        self._cached_bool_pair = lru_cache(256)(pair)  # separately, because `True == 1`
+        # Tuples of strings repeat too, such as the names of the values in each read from a device.
         self._cached_string_tuple_pair = lru_cache(128)(pair)
 
     def encode(self, number: int, attributes: Any) -> bytes:
@@ -263,16 +281,17 @@ class _AttributeEncoder:
             return b""
         encoded = []
         cached_pair = self._cached_pair
-        pair: Callable[[int, str, Any], bytes]
         # Iterating over the SDK's mappings is ten times slower than iterating over a copy.
         for key, value in attributes.copy().items():
-            if type(value) is int or (type(value) is str and len(value) < _MAX_CACHED_STRING_CHARS):
-                pair = cached_pair
-            elif type(value) is tuple and set(map(type, value)) == _ONLY_STRINGS:
-                pair = self._cached_string_tuple_pair
+            kind = type(value)
+            if (kind is str and len(value) < _MAX_CACHED_STRING_CHARS) or kind is int:
+                encoded.append(cached_pair(number, key, value))
+            elif kind is bool:
+                encoded.append(self._cached_bool_pair(number, key, value))
+            elif kind is tuple and set(map(type, value)) == _ONLY_STRINGS:
+                encoded.append(self._cached_string_tuple_pair(number, key, value))
             else:
-                pair = self._pair
-            encoded.append(pair(number, key, value))
+                encoded.append(self._pair(number, key, value))
         return b"".join(encoded)
 
 
@@ -292,7 +311,8 @@ def _value(value: Any) -> bytes:
     """Encode the fields of an `AnyValue` message."""
     kind = type(value)
     if kind is str:
-        return message(1, value.encode("utf-8", "backslashreplace"))
+        encoded = value.encode("utf-8", "backslashreplace")
+        return field_header(1, len(encoded)) + encoded  # `message`, inlined for speed
     if kind is bool:
         return b"\x10\x01" if value else b"\x10\x00"
     if kind is int and -_INT64_LIMIT <= value < _INT64_LIMIT:

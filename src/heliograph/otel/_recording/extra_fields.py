@@ -3,6 +3,10 @@
 
 from __future__ import annotations
 
+from typing import Any, Final
+
+from heliograph._secret_patterns.scanner import is_plain_word
+from heliograph._secret_patterns.urls import is_secret
 from heliograph.catalog._redaction.export_redactor import ExportRedactor
 from heliograph.otel._recording.attributes import (
     AttributeLimits,
@@ -11,6 +15,8 @@ from heliograph.otel._recording.attributes import (
     mark_truncated,
 )
 from heliograph.otel._recording.omitted_values import OmittedValues
+
+_INTEGER_BITS: Final = 64  # in OTLP, including the sign
 
 
 class ExtraFields:
@@ -25,12 +31,20 @@ class ExtraFields:
         self._limits = limits
         self._unfit = unfit or OmittedValues()
 
-    def add(
-        self, attributes: Attributes, name: str, value: object, redactor: ExportRedactor
-    ) -> None:
+    def add(self, attributes: Attributes, name: str, value: Any, redactor: ExportRedactor) -> None:
         """Add a field unless it is secret. This raises whatever the value's methods raise."""
-        if redactor.hides(name, value):
+        if is_secret(name) and redactor.hides(name, value):  # the first test is faster
             self._unfit.note_secret(name)
+            return
+        # This is a hot path, and most values need neither conversion nor redaction.
+        if type(value) is str:
+            is_ready = len(value) <= self._limits.text and is_plain_word(value)
+        elif type(value) is int:
+            is_ready = value.bit_length() < _INTEGER_BITS
+        else:
+            is_ready = type(value) is float or type(value) is bool
+        if is_ready:
+            attributes[name] = value
             return
         attributes[name], truncated = convert_undeclared(value, self._limits, redactor)
         if truncated:
