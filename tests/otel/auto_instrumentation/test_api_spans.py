@@ -198,6 +198,15 @@ def test_child_is_sampled_as_by_the_sdk(sampler: Sampler) -> None:
         assert start_child(provider, parent) == start_child(sdk, parent), parent
 
 
+def test_existing_tracer_follows_a_new_sampler() -> None:
+    provider, _ = ours(ParentBasedTraceIdRatio(1))
+    tracer = provider.get_tracer("library")
+    with tracer.start_as_current_span("parent"):
+        assert tracer.start_span("before").is_recording()
+        provider.set_sampling(ALWAYS_OFF, RandomIds())
+        assert not tracer.start_span("after").is_recording()
+
+
 def test_application_processors_receive_sdk_spans() -> None:
     provider, taken = ours(DEFAULT_ON)
     exporter = InMemorySpanExporter()

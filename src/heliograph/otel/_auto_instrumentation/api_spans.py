@@ -26,7 +26,6 @@ from opentelemetry.trace import (
     SpanKind,
     Status,
     StatusCode,
-    TraceFlags,
     get_current_span,
 )
 
@@ -38,6 +37,7 @@ from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.catalog._redaction.sensitive_values import sensitive_texts
 from heliograph.otel._auto_instrumentation.request_outcomes import correct_outcome
+from heliograph.otel._auto_instrumentation.span_activation import SpanActivation
 from heliograph.otel._process.hooks import guarded
 from heliograph.otel._recording.attributes import coerce_name
 from heliograph.otel._recording.bound_fields import is_request
@@ -45,6 +45,7 @@ from heliograph.otel._recording.current_span import (
     CURRENT_CONTEXT,
     KNOWN_FLAGS,
     SAMPLED,
+    TRACE_FLAGS,
     run_sampler,
     trace_of,
 )
@@ -148,6 +149,29 @@ class UnsampledApiSpan(NonRecordingSpan):
 class ApiTracer(Tracer):
     """An SDK tracer that creates lightweight spans. `span_processor` belongs to our provider."""
 
+    # The sampler that was last inspected, and whether it repeats a local parent's decision.
+    _inspected_sampler: tuple[object, bool] = (None, False)
+
+    def start_as_current_span(
+        self,
+        name: str,
+        context: Context | None = None,
+        kind: SpanKind = SpanKind.INTERNAL,
+        attributes: Any = None,
+        links: Sequence[Link] | None = (),
+        start_time: int | None = None,
+        record_exception: bool = True,
+        set_status_on_exception: bool = True,
+        end_on_exit: bool = True,
+        **_experimental: Any,  # such as `_type`, which the SDK doesn't export
+    ) -> Any:
+        on_exception = record_exception, set_status_on_exception
+        arguments = (name, context, kind, attributes, links, start_time, *on_exception)
+        if _experimental:
+            sdk_manager: Any = super().start_as_current_span
+            return sdk_manager(*arguments, end_on_exit, **_experimental)
+        return SpanActivation(self, arguments, end_on_exit)
+
     def start_span(
         self,
         name: str,
@@ -193,7 +217,7 @@ class ApiTracer(Tracer):
         recording = bits & SAMPLED != 0
         # A sampler that follows the parent would only repeat what `bits` says.
         if sampler is not DEFAULT_ON and (
-            parent is None or parent.is_remote or not follows_local_parent(sampler)
+            parent is None or parent.is_remote or not self._follows_local_parent(sampler)
         ):
             recording, bits, state, attributes = run_sampler(
                 sampler, context, trace_id, bits, name, kind, attributes, links or ()
@@ -203,7 +227,7 @@ class ApiTracer(Tracer):
             if sampler is DISCONNECTED:
                 dropped = UnsampledApiSpan(parent or INVALID_SPAN_CONTEXT)
             else:
-                flags = TraceFlags(bits & KNOWN_FLAGS)
+                flags = TRACE_FLAGS[bits & KNOWN_FLAGS]
                 dropped = UnsampledApiSpan(SpanContext(trace_id, span_id, False, flags, state))
             if is_request(kind, parent, attributes):
                 dropped.request = HandledRequest()
@@ -233,6 +257,13 @@ class ApiTracer(Tracer):
         self.resource = resource
         self._span_limits = limits
         self.__dict__.pop("_operations", None)
+
+    def _follows_local_parent(self, sampler: object) -> bool:
+        inspected, follows = self._inspected_sampler
+        if inspected is not sampler:
+            follows = follows_local_parent(sampler)
+            self._inspected_sampler = sampler, follows
+        return follows
 
     def _operation(self, name: str, kind: SpanKind) -> Operation:
         cache: dict[tuple[str, SpanKind], Operation] = self.__dict__.setdefault("_operations", {})

@@ -36,7 +36,7 @@ from heliograph.otel._recording.omitted_values import OmittedValues, problem_of
 if TYPE_CHECKING:
     from heliograph.otel._recording.handled_request import HandledRequest
 
-_ENTRY_SPAN_KINDS: Final = frozenset({SpanKind.SERVER, SpanKind.CONSUMER})
+_ENTRY_SPAN_KINDS: Final = (SpanKind.SERVER, SpanKind.CONSUMER)  # an enum is slow to hash
 _HTTP_METHOD_ATTRIBUTES: Final = frozenset({"http.request.method", "http.method"})
 
 

@@ -54,7 +54,7 @@ KNOWN_FLAGS: Final = SAMPLED | RANDOM
 UNSET: Final = Status()
 """The default span status."""
 EMPTY_CONTEXT: Final = Context()
-_FLAGS: Final = tuple(TraceFlags(bits) for bits in range(KNOWN_FLAGS + 1))
+TRACE_FLAGS: Final = tuple(TraceFlags(bits) for bits in range(KNOWN_FLAGS + 1))
 
 _token = attach(get_current())
 CURRENT_CONTEXT: Final = _token.var
@@ -70,11 +70,15 @@ _NO_PARENT: Final = (0, 0, False, 0, None, False)
 
 
 def trace_of(
-    context: Context | None, ids: IdGenerator
+    context: Context, ids: IdGenerator
 ) -> tuple[SpanContext | None, int, int, TraceState | None]:
     """Return the parent span context, and the ID, flags and state of its trace or of a new one."""
-    if context is None or CURRENT_SPAN in context:  # saves a root span three calls
-        parent: SpanContext | None = trace.get_current_span(context).get_span_context()
+    span: Any = context.get(CURRENT_SPAN)
+    if span is not None:
+        # The API's `isinstance` is slow for an abstract class, so it only checks other objects.
+        if trace.Span not in type(span).__mro__:
+            span = trace.get_current_span(context)
+        parent: SpanContext | None = span.get_span_context()
         # `SpanContext` is a tuple subclass, and unpacking it is faster than reading its properties.
         trace_id, _, _, bits, state, valid = parent or _NO_PARENT
         if valid:
@@ -198,8 +202,9 @@ class SpanIds:
         """Return this span's context, even if it was left behind."""
         context = self._context
         if context is None:
+            flags = TRACE_FLAGS[self.bits & KNOWN_FLAGS]
             self._context = context = SpanContext(  # type: ignore[misc] # a slot of the subclass
-                self.trace_id, self.span_id, False, _FLAGS[self.bits & KNOWN_FLAGS], self.state
+                self.trace_id, self.span_id, False, flags, self.state
             )
         return context
 
@@ -230,7 +235,9 @@ class UnsampledSpan(SpanIds, ContextSpan, NonRecordingSpan):
     def finish(self, attributes: Attributes, end_time: int) -> None:  # noqa: ARG002 - an override
         """Break the reference cycle with the span's context, even if the span was left behind."""
         self.current = EMPTY_CONTEXT
-        self.release_contexts()
+        if not self.left_behind:  # the part of `release_contexts` that applies, inlined for speed
+            self.previous = EMPTY_CONTEXT
+            del self.token
 
 
 def merge_truncated_names(present: Mapping[str, Any], attributes: Attributes) -> None:

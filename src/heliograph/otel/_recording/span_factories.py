@@ -91,7 +91,7 @@ def builtin_span_factory(
                 parent, trace_id, bits, state = None, ids.generate_trace_id(), KNOWN_FLAGS, None
             else:
                 parent, trace_id, bits, state = trace_of(previous, ids)
-            for_request = is_entry_kind if parent is None else is_request(kind, parent)
+            for_request = is_entry_kind or (parent is not None and parent.is_remote)
             asks_sampler = has_custom_sampler
         span_id = (has_default_ids and getrandbits(64) ^ start_time) or new_span_id()
         if twin is not None and twin.is_valid:
