@@ -19,7 +19,7 @@ import pytest
 
 from heliograph._util.randomness import rng
 from heliograph.otel import Backoff
-from heliograph.otel._delivery import batched_requests, export_thread
+from heliograph.otel._delivery import export_thread, protobuf
 from heliograph.otel._delivery.batched_requests import Encoder, encode
 from heliograph.otel._delivery.delivery_policy import (
     REQUEST_BUDGET_BYTES,
@@ -280,20 +280,22 @@ def test_item_above_the_budget_is_sent_alone(simulation):
 
 @pytest.mark.medium
 @pytest.mark.parametrize("buffer", ["memory"])
-def test_only_the_first_batch_above_the_budget_is_encoded_twice(simulation, monkeypatch):
+@pytest.mark.parametrize("failure", [None, OUTAGE], ids=["healthy", "outage"])
+def test_each_item_is_encoded_once(simulation, monkeypatch, failure):
     encoded = []
+    encode_record = protobuf._log_record
 
-    def counting_encode(signal, batch):
-        encoded.append(len(batch))
-        return encode(signal, batch)
+    def counting_encode(item, *arguments):
+        encoded.append(item.log_record.timestamp)
+        return encode_record(item, *arguments)
 
-    monkeypatch.setattr(batched_requests, "encode", counting_encode)
-    for _ in range(3):  # each round ends with a small batch, which must not raise the limit
-        simulation.emit(3 * BATCH_SIZE + 1, REQUEST_BUDGET_BYTES // 40)
-        simulation.run(5)
+    monkeypatch.setattr(protobuf, "_log_record", counting_encode)
+    simulation.failure = failure
+    simulation.emit(3 * BATCH_SIZE + 1, REQUEST_BUDGET_BYTES // 40)
+    simulation.run(5)
+    simulation.recover()
 
-    assert simulation.accepted() == list(range(1, simulation.emitted + 1))
-    assert sum(encoded) == simulation.emitted + BATCH_SIZE
+    assert simulation.accepted() == encoded == list(range(1, simulation.emitted + 1))
 
 
 @pytest.mark.medium

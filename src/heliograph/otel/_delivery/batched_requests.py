@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph.otel._delivery.delivery_policy import (
@@ -15,9 +16,10 @@ from heliograph.otel._delivery.delivery_policy import (
     ExportStatus,
     RequestSource,
 )
+from heliograph.otel._delivery.encoded_items import EncodedItems
 from heliograph.otel._delivery.export_queues import ExportSource, MetricBatch, Queue
 from heliograph.otel._delivery.metric_requests import encode_metrics
-from heliograph.otel._delivery.protobuf import encode_logs, encode_spans
+from heliograph.otel._delivery.protobuf import checkpoint, encode_logs, encode_spans
 from heliograph.otel._delivery.transport import import_failure
 from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._recording.recorded_span import readable
@@ -29,12 +31,19 @@ if TYPE_CHECKING:
 _MAX_REQUEST_BYTES: Final = 64 * 1024 * 1024
 
 
+class _LastRoundError(Exception):
+    """Interrupts the encoding of an item, because the queue must be reordered first."""
+
+
 class Encoder(RequestSource):
     """Encodes batches from a signal's source as export requests.
 
     Items stay in the source until they are delivered or dropped, so a request's next part is always
     at the front of the source. Each round builds new requests, because newer metric totals may be
     available by then.
+
+    Large items are slow to redact, so they go last at shutdown, when they could otherwise use up
+    the other items' time. Measuring every item in other rounds would slow down the export.
     """
 
     def __init__(self, signal: Signal, source: ExportSource, batch_size: int) -> None:
@@ -51,6 +60,9 @@ class Encoder(RequestSource):
         # The `id` of the item in flight if it exceeds the budget, and those of deferred items.
         self._oversized_id: int | None = None
         self._deferred_ids: set[int] = set()
+        self._encoded = EncodedItems(self._signal)
+        self._must_reorder = False
+        self._large_ids: set[int] = set()
         self._closed = False
         self._delivered = 0
 
@@ -86,10 +98,12 @@ class Encoder(RequestSource):
 
     def body(self, request: ExportRequest) -> bytes | ExportResult:
         while True:
-            content = request.content
             if request.part_items < request.items:
-                content = self.source.front(request.part_items)
-            body = encode(self._signal, content)
+                request.content = self.source.front(request.part_items)
+            if self._signal == "metrics":
+                body = encode(self._signal, request.content)
+            else:
+                body = _try_encoding(self._signal, self._fill, request)
             size = 0 if isinstance(body, ExportResult) else len(body)
             if not request.split_to_budget(size):
                 break
@@ -97,9 +111,36 @@ class Encoder(RequestSource):
         is_full = request.part_items >= self._limit
         self._can_double_limit = is_full and size * 2 < REQUEST_BUDGET_BYTES
         is_oversized = size >= REQUEST_BUDGET_BYTES and isinstance(self.source, Queue)
-        self._oversized_id = id(content[0]) if is_oversized else None
+        self._oversized_id = id(request.content[0]) if is_oversized else None
         request.retry_at = 0.0 if self._oversized_id in self._deferred_ids else None
         return body
+
+    def _fill(self, request: ExportRequest) -> bytes:
+        """Encode the spans or log records that fit into one request, and split off the others."""
+        assert isinstance(self.source, Queue), "spans and log records are always in a queue"
+        if self._must_reorder:
+            self._must_reorder = False
+            self._large_ids = self.source.move_large_to_back(REQUEST_BUDGET_BYTES)
+            if self._large_ids:
+                self._encoded = EncodedItems(self._signal)
+        if self._large_ids:  # no other item may wait for one of them in the same request
+            front = self.source.front(request.part_items)
+            others = list(takewhile(lambda item: id(item) not in self._large_ids, front))
+            request.content = others or front[:1]
+        try:
+            with checkpoint.set(self._interrupt_for_last_round):
+                body, count = self._encoded.fill_request(request.content)
+        except _LastRoundError:
+            return self._fill(request)
+        request.split_after(count)
+        return body
+
+    def _interrupt_for_last_round(self) -> None:
+        if self._must_reorder:
+            raise _LastRoundError
+
+    def expect_last_round(self) -> None:
+        self._must_reorder = True
 
     def settle(self, request: ExportRequest, decision: Decision) -> None:
         start, stop = decision.part
@@ -107,11 +148,13 @@ class Encoder(RequestSource):
         result = decision.result
         if decision.action in {Action.DROP, Action.ACKNOWLEDGE}:
             self._deferred_ids.discard(self._oversized_id)
+            self._encoded.release(items)
         if decision.action is Action.SPLIT and not result.is_bad_request:
             self._limit = request.part_items
         elif decision.action is Action.DEFER and self._oversized_id is not None:
             assert isinstance(self.source, Queue), "`body` only identifies the items of a queue"
             self.source.move_first_to_back()
+            self._encoded.release(1)
             self._deferred_ids.add(self._oversized_id)
             self._request = None
         elif decision.action is Action.DROP:
@@ -151,6 +194,12 @@ def encode(signal: Signal, batch: Any) -> bytes | ExportResult:
         encode_batch = _import_encoder(signal, batch)
     except Exception as failure:  # noqa: BLE001 - importing runs arbitrary code
         return import_failure(failure)
+    return _try_encoding(signal, encode_batch, batch)
+
+
+def _try_encoding(
+    signal: Signal, encode_batch: Callable[[Any], bytes], batch: Any
+) -> bytes | ExportResult:
     try:
         request = encode_batch(batch)
     except Exception as failure:  # noqa: BLE001 - items contain arbitrary application values

@@ -48,8 +48,9 @@ REQUEST_BUDGET_BYTES: Final = 1024 * 1024
 It is nginx's default limit, and a quarter of the default limit of gRPC servers.
 """
 
-# The parts of a request that exceeds the budget aim for this size, because items vary in size.
-_TARGET_PART_BYTES: Final = 0.9 * REQUEST_BUDGET_BYTES
+TARGET_PART_BYTES: Final = 0.9 * REQUEST_BUDGET_BYTES
+"""The size that a full request aims for. It leaves a margin for resources and uneven items."""
+
 # How often a collector that rejects everything is probed with a small request. This is also how
 # long a request is deferred if it may have caused a server error.
 _PROBE_INTERVAL_S: Final = 60.0
@@ -223,13 +224,19 @@ class ExportRequest:
         if self.items > 1 and self.is_intact:
             self.parts = [(1, self.items), (0, 1)]
 
+    def split_after(self, count: int) -> None:
+        """Limit the next part to `count` items. Any others form the part that follows it."""
+        start, stop = self.parts[-1]
+        if start + count < stop:
+            self.parts[-1:] = [(start + count, stop), (start, start + count)]
+
     def halve(self) -> bool:
         """Split the next part in half, and return whether that was possible."""
         return self._split(2)
 
     def split_to_budget(self, size: int) -> bool:
         """Split the next part if its `size` in bytes exceeds the budget. Return whether it did."""
-        return size >= REQUEST_BUDGET_BYTES and self._split(ceil(size / _TARGET_PART_BYTES))
+        return size >= REQUEST_BUDGET_BYTES and self._split(ceil(size / TARGET_PART_BYTES))
 
     def _split(self, count: int) -> bool:
         start, stop = self.parts[-1]
@@ -323,6 +330,9 @@ class RequestSource(ABC):
 
     def set_stall_time(self, stall_time: float) -> None:  # noqa: B027 - optional hook
         """Note from when the sender counts as stalled, unless it calls this method again."""
+
+    def expect_last_round(self) -> None:  # noqa: B027 - optional hook
+        """Note that the remaining time is limited. Any thread may call this."""
 
     def close(self) -> None:  # noqa: B027 - optional hook
         """Stop accepting new items."""

@@ -17,6 +17,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias
 
 from heliograph.otel._delivery.first_zeros import FirstZeros
+from heliograph.otel._delivery.item_sizes import measure_item
 from heliograph.otel._delivery.memory_budget import MemoryBudget
 from heliograph.otel._delivery.staleness_markers import StalenessTracker
 
@@ -264,17 +265,28 @@ class Queue(_BaseSource):
         self._items.rotate(-1)
         self._rotations += 1
 
+    def move_large_to_back(self, min_bytes: int) -> set[int]:
+        """Move the items above `min_bytes` to the back, smallest first, and return their `id`s."""
+        items = self.front(len(self._items)) or []
+        sizes = {id(item): size for item in items if (size := measure_item(item)) > min_bytes}
+        items.sort(key=lambda item: sizes.get(id(item), 0))
+        with self._lock, suppress(IndexError):  # a concurrent `close` has removed the items
+            for position, item in enumerate(items):
+                self._items[position] = item
+        return set(sizes)
+
     def queued(self) -> int:
         return len(self._items)
 
     def close(self) -> int:
         self._closed = True
-        if (successor := self._successor) is not None and not successor._closed:
-            with suppress(IndexError):  # all items have been moved
-                while not successor._is_full():
-                    successor._items.append(self._items.popleft())
-        remaining = len(self._items)
-        self._items.clear()
+        with self._lock:
+            if (successor := self._successor) is not None and not successor._closed:
+                with suppress(IndexError):  # all items have been moved
+                    while not successor._is_full():
+                        successor._items.append(self._items.popleft())
+            remaining = len(self._items)
+            self._items.clear()
         self.drop("shutdown", remaining)
         return remaining
 

@@ -7,8 +7,9 @@
     delivered stays queued. A `DeliveryPolicy` decides what to send next, and when.
 *   A flush waits for the sender with its own deadline and never calls the transport, so an
     unresponsive collector only blocks the sender.
-*   A sender is *stalled* while its last attempt has failed or its target hangs. Its queue then
-    limits its memory. With a disk buffer, that only happens if the buffer doesn't take the items.
+*   A sender is *stalled* while its last attempt has failed or its target hangs, and for the rest of
+    a round whose items are slow to encode. Its queue then limits its memory. With a disk buffer,
+    the target is the buffer, and not the collector.
 *   A sender may only import modules while it holds `import_lock`, which makes a fork wait.
 """
 
@@ -53,6 +54,8 @@ _UNEXPECTED_ERROR_DELAY_S: Final = 5.0
 # A target that hasn't responded for this long counts as hanging. Waiting for the request's timeout
 # is not enough, because the SDK's exporters may retry for minutes or have no timeout at all.
 _HANG_TIMEOUT_S: Final = 2.0
+# A full queue of ordinary items takes a fraction of this time to encode.
+_MAX_ENCODING_PER_ROUND_S: Final = 2.0
 
 
 def _suppress_instrumentation() -> None:
@@ -159,6 +162,7 @@ class Sender:
         self._poster = self._create_poster()
         self._inbox: SimpleQueue[FlushRequest | None] = create_inbox()
         self._nudged = False
+        self._round_encoding_s = 0.0
         self._flush_deadline: Deadline | None = None
         self._stopping = threading.Event()
         self.counts_version: int = 0
@@ -196,6 +200,8 @@ class Sender:
         """Request an immediate export round. See `FlushRequest` for the arguments."""
         flush = FlushRequest(deadline, last=last, after=after)
         self._flush_deadline = deadline
+        if last:
+            self.requests.expect_last_round()
         self._inbox.put(flush)
         return flush
 
@@ -268,6 +274,8 @@ class Sender:
             _log.exception("exporting %s failed unexpectedly", self._signal)
         finally:
             self.requests.finish()
+            self._round_encoding_s = 0.0
+            self._update_stall_time()
             if flush is not None:
                 flush.outcome = outcome
                 flush.done.set()
@@ -312,9 +320,11 @@ class Sender:
     def _attempt(self, request: ExportRequest) -> Decision:
         delivery = self.delivery
         started = time.perf_counter_ns()
+        self._update_stall_time(_MAX_ENCODING_PER_ROUND_S - self._round_encoding_s)
         body = self.requests.body(request)
+        self._round_encoding_s += (time.perf_counter_ns() - started) / 1e9
         start, stop = request.parts[-1]  # `body` may have split the part
-        self._update_stall_time(is_waiting=True)
+        self._begin_wait()
         result = body if isinstance(body, ExportResult) else self._poster.post(body, stop - start)
         duration = time.perf_counter_ns() - started
         if self.has_successor and result.blames_credentials:
@@ -331,17 +341,19 @@ class Sender:
         )
         self.requests.settle(request, decision)
         self.counts_version += 1
-        self._update_stall_time(is_waiting=False)
+        self._update_stall_time()
         if result.rejected or decision.action is not Action.ACKNOWLEDGE:
             self.error = result.text or "the collector rejected part of a batch"
         self._reports.attempted(self._signal, stop - start, duration, decision)
         return decision
 
-    def _update_stall_time(self, *, is_waiting: bool) -> None:
-        """Tell the source when the sender counts as stalled, before or after calling the target."""
-        if self.delivery.is_failing:
+    def _update_stall_time(self, timeout_s: float = math.inf) -> None:
+        """Tell the source that the sender is stalled, or will be if its next step times out."""
+        if self.delivery.is_failing or self._round_encoding_s >= _MAX_ENCODING_PER_ROUND_S:
             self.requests.set_stall_time(-math.inf)
-        elif is_waiting:
-            self.requests.set_stall_time(time.monotonic() + _HANG_TIMEOUT_S)
         else:
-            self.requests.set_stall_time(math.inf)
+            self.requests.set_stall_time(time.monotonic() + timeout_s)
+
+    def _begin_wait(self) -> None:
+        """Note that the sender is about to call its target, which may hang."""
+        self._update_stall_time(_HANG_TIMEOUT_S)

@@ -16,7 +16,8 @@ result. See `heliograph.catalog._redaction.export_redactor`.
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextvars import ContextVar
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Final
 
@@ -60,30 +61,49 @@ _pack_span_times: Final = struct.Struct("<BQBQ").pack
 # An unset status, and the flags of a span whose parent is not remote.
 _BASIC_TAIL: Final = message(15) + varint(16 << 3 | 5) + _fixed32(_FLAG_HAS_IS_REMOTE)
 
+checkpoint: Final = ContextVar[Callable[[], None]]("checkpoint", default=lambda: None)
+"""Called before each long string attribute. It may raise to interrupt a slow item."""
 
-def encode_spans(spans: Iterable[Any]) -> bytes:
+
+def encode_spans(spans: Sequence[Any]) -> bytes:
     """Encode an export request for spans, given in the form that the SDK's exporters receive."""
-    return _request(spans, _span)
+    return assemble_request(spans, span_messages(spans))
 
 
-def encode_logs(records: Iterable[ReadableLogRecord]) -> bytes:
+def encode_logs(records: Sequence[ReadableLogRecord]) -> bytes:
     """Encode an export request for log records."""
-    return _request(records, _log_record)
+    return assemble_request(records, log_messages(records))
 
 
-def _request(
+def span_messages(spans: Iterable[Any]) -> Iterator[bytes]:
+    """Encode spans lazily, for `assemble_request`."""
+    return _messages(spans, _span)
+
+
+def log_messages(records: Iterable[ReadableLogRecord]) -> Iterator[bytes]:
+    """Encode log records lazily, for `assemble_request`."""
+    return _messages(records, _log_record)
+
+
+def _messages(
     items: Iterable[Any], encode: Callable[[Any, ExportRedactor, _AttributeEncoder], bytes]
-) -> bytes:
+) -> Iterator[bytes]:
     redactor = current_redactor()
     fields = _redacting_encoder(redactor)
+    return (message(2, encode(item, redactor, fields)) for item in items)
+
+
+def assemble_request(items: Iterable[Any], messages: Iterable[bytes]) -> bytes:
+    """Group the messages of spans or log records by resource and scope into an export request."""
     # Group by identity, because comparing resources takes longer than encoding a span.
     resources: dict[int, tuple[Any, dict[int, tuple[Any, list[bytes]]]]] = {}
-    for item in items:
-        resource, scope = item.resource, item.instrumentation_scope
-        _, scopes = resources.setdefault(id(resource), (resource, {}))
-        scopes.setdefault(id(scope), (scope, []))[1].append(
-            message(2, encode(item, redactor, fields))
-        )
+    resource = scope = None
+    for item, item_message in zip(items, messages, strict=True):
+        if item.resource is not resource or item.instrumentation_scope is not scope:
+            resource, scope = item.resource, item.instrumentation_scope
+            _, scopes = resources.setdefault(id(resource), (resource, {}))
+            _, group = scopes.setdefault(id(scope), (scope, []))
+        group.append(item_message)
     return b"".join(
         message(
             1,
@@ -286,6 +306,9 @@ class _AttributeEncoder:
             kind = type(value)
             if (kind is str and len(value) < _MAX_CACHED_STRING_CHARS) or kind is int:
                 encoded.append(cached_pair(number, key, value))
+            elif kind is str:
+                checkpoint.get()()
+                encoded.append(self._pair(number, key, value))
             elif kind is bool:
                 encoded.append(self._cached_bool_pair(number, key, value))
             elif kind is tuple and set(map(type, value)) == _ONLY_STRINGS:

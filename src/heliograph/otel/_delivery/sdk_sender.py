@@ -136,9 +136,9 @@ class SdkSender(Sender):
     def _drain(self, flush: FlushRequest | None) -> tuple[Status, float]:
         result = super()._drain(flush)
         if flush is not None:
-            self._update_stall_time(is_waiting=True)
+            self._begin_wait()
             self._poster.flush()
-            self._update_stall_time(is_waiting=False)
+            self._update_stall_time()
             if flush.last:  # the process may exit as soon as this round has finished
                 self._poster.release()
         return result

@@ -21,7 +21,7 @@ class Queueing(NamedTuple):
 
     @property
     def max_bytes(self) -> int:
-        """The memory budget of a queue of spans or log records while sending fails or hangs."""
+        """The memory budget of a queue of spans or log records while its sender is stalled."""
         return _MIN_QUEUE_BYTES * max(self.size, _DEFAULT_QUEUE_SIZE) // _DEFAULT_QUEUE_SIZE
 
 
