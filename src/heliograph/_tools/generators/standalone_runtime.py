@@ -681,7 +681,9 @@ class _Exporter:
         self._can_log = "event_name" in emit.parameters
         # A log record's body must not contain what the SDK removes from its attributes.
         limits = ("OTEL_ATTRIBUTE_", "OTEL_LOGRECORD_ATTRIBUTE_")
-        self._limits_attributes = any(name.startswith(limits) for name in environ)
+        has_limits = any(name.startswith(limits) for name in environ)
+        body_format = environ.get("HELIOGRAPH_LOG_BODY", "").strip().lower()
+        self._body_is_name = has_limits or body_format == "name"
 
     def export_event(self, name: str, measurements: Any, metadata: Any) -> None:
         """Export a point event as a log record and as measurements of its metrics."""
@@ -743,7 +745,7 @@ class _Exporter:
             return False
         logger.emit(
             event_name=name,
-            body=name if self._limits_attributes else _format_body(name, attributes),
+            body=name if self._body_is_name else _format_body(name, attributes),
             severity_text=severity,
             severity_number=self.api.logs.SeverityNumber[severity],
             attributes=attributes,

@@ -4,13 +4,14 @@
 A log event is a log record with an event name. It gets the severity and attributes that the catalog
 declares, the event's `system_time` if present, and the trace context in which it was emitted. An
 exception that ends a span also becomes a log event, in that span's context. The body repeats the
-event's name and attributes as a line of text.
+event's name and attributes as a line of text, unless `HELIOGRAPH_LOG_BODY` is `name`.
 
 Errors never propagate to the code that emits the event. They are counted in `LogBridge.counts`.
 """
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
@@ -225,6 +226,7 @@ class LogBridge:
         self._own = own
         self._demand = None if own is None else own.demand
         self.limits: AttributeLimits = attribute_limits or AttributeLimits()
+        self._body_is_name = os.environ.get("HELIOGRAPH_LOG_BODY", "").strip().lower() == "name"
         self._handler_id = handler_id
         self._attached: list[Hashable] = []
         self.counts: Counter[str] = Counter()
@@ -341,6 +343,7 @@ class LogBridge:
         severity_text = severity.name
         limits = self.limits
         max_attributes, max_value_length = self._find_body_limits()
+        body_is_name = self._body_is_name
         # The body repeats the message. The encoder redacts the stack trace, but a provider doesn't.
         redacted_texts = {EXCEPTION_MESSAGE}
         if self._own is None:
@@ -405,7 +408,7 @@ class LogBridge:
                     )
                     for key in attributes.keys() & redacted_texts:
                         attributes[key] = current_redactor().message(attributes[key])
-                body = format_body(name, attributes, max_value_length)
+                body = name if body_is_name else format_body(name, attributes, max_value_length)
                 if ever_bound:
                     attributes = add_bound(attributes, metadata, event=name)
                 if max_attributes is not None and len(attributes) > max_attributes:

@@ -49,7 +49,11 @@ EXPLICIT_PROVIDER: Final = "a given provider"
 # These resource attributes differ between two identical setups, or change in a forked child.
 _GENERATED_ATTRIBUTES: Final = frozenset({PROCESS_PID, PROCESS_PARENT_PID, SERVICE_INSTANCE_ID})
 # The variables that a starting bridge reads outside of `resolve_settings`.
-_LATE_VARIABLES: Final = ("OTEL_PYTHON_DISABLED_INSTRUMENTATIONS", "OTEL_PYTHON_LOG_CORRELATION")
+_LATE_VARIABLES: Final = (
+    "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS",
+    "OTEL_PYTHON_LOG_CORRELATION",
+    "HELIOGRAPH_LOG_BODY",
+)
 
 
 class SetupIdentity(NamedTuple):

@@ -80,6 +80,9 @@ class Environment:
         """Report misnamed variables, and invalid ones that are read elsewhere or only later."""
         self.flag(_STRICT_ENV_VAR)
         self.flag("HELIOGRAPH_REDACT_SECRETS")
+        name, log_body = self.first("HELIOGRAPH_LOG_BODY")
+        if log_body is not None and log_body.lower() != "name":
+            self.fault(name, f"is {log_body!r}", "set it to name, or unset it")
         if self.strict:
             for variable in find_misnamed_variables(self.variables):
                 self.fault(variable.name, variable.problem, variable.fix)
