@@ -17,6 +17,7 @@ them for text and JSON output:
 | stack trace | its 16 innermost frames as `file:line in function`, innermost last |
 | enum member, NumPy scalar | its value |
 | date, time, decimal, path, UUID, IP address | its `str`; a decimal measurement is a number |
+| t-string | its source, such as `password={password}`, because its `repr` defeats redaction |
 | anything else | its `repr`, or `str` if it has no custom `repr`; its class name if that raises |
 
 Iterators are never consumed. Other truncation is marked: a string ends in `… (5000 characters)`,
@@ -41,6 +42,7 @@ from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import islice
+from string.templatelib import Template
 from traceback import FrameSummary, StackSummary
 from typing import Any, Final, TypeAlias
 
@@ -80,6 +82,7 @@ class Limits:
         decode: Returns the text to show for some bytes, or None to show them in hexadecimal.
         rewrite_message: Rewrites the message of an exception.
         rewrite_record: Returns what to convert instead of a sequence with named fields.
+        render_template: Formats a t-string with its values.
     """
 
     depth: int = 6
@@ -90,6 +93,7 @@ class Limits:
     decode: Callable[[bytes], str | None] | None = None
     rewrite_message: Callable[[str], str] = str
     rewrite_record: Callable[[Any], object] | None = None
+    render_template: Callable[[Template], str] | None = None
 
 
 WIDE: Final = Limits()
@@ -296,6 +300,8 @@ class _Converter:
             if rewrite and hasattr(value, "_fields") and (record := rewrite(value)) is not value:
                 return self.visit(record)
             return self.container(value, self.sequence)
+        if isinstance(value, Template):
+            return self.text((self.limits.render_template or _source_of)(value))
         return self.text(str(value) if type(value).__repr__ is _DEFAULT_REPR else repr(value))
 
     def container(self, value: Any, convert: Any) -> Plain:
@@ -400,6 +406,10 @@ class _Converter:
             return self.text(self.limits.rewrite_message(str(value)))
         except Exception:  # noqa: BLE001 - the exception's type is still useful
             return None
+
+
+def _source_of(template: Template) -> str:
+    return "".join(part if isinstance(part, str) else f"{{{part.expression}}}" for part in template)
 
 
 def _is_array(value: object) -> bool:

@@ -138,7 +138,11 @@ def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str
     scanner = SecretScanner(keys)
     return (
         scanner.fields(measurements, policy.declared_measurements.get(snapshot.event, ())),
-        scanner.fields(metadata, policy.declared_metadata.get(snapshot.event, ())),
+        scanner.fields(
+            metadata,
+            policy.declared_metadata.get(snapshot.event, ()),
+            policy.public_metadata.get(snapshot.event, ()),
+        ),
     )
 
 

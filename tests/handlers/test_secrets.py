@@ -144,14 +144,15 @@ def test_failed_result_quotes_no_sensitive_value(telemetry, read_output):
     assert "control ***" in read_output()
 
 
-def test_declared_fields_only_lose_url_passwords_and_sensitive_keys(telemetry, read_output):
-    details = [URL, Customer(EMAIL, "token=oat")]
+def test_declared_container_is_redacted_like_an_undeclared_one(telemetry, read_output):
+    details = [URL, Customer(EMAIL, "Leeds"), {"Cookie": f"sid={SECRET}"}]
     with telemetry.span("mill.order", {"session_id": "morning-3", "details": details}):
         pass
 
     output = read_output()
-    for text in "morning-3", "//***@db/control", "email=***", "token=oat":
+    for text in "morning-3", "//***@db/control", "email=***", "Leeds":
         assert text in output
+    assert SECRET not in output
 
 
 def test_object_in_a_declared_field_is_redacted(telemetry, read_output):

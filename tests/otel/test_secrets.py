@@ -247,13 +247,13 @@ def test_sensitive_key_is_masked_in_the_repr_of_a_declared_field(collector):
     @dataclass
     class Details:
         email: str
-        token_name: str
+        grain: str
 
     with exporting(collector, MILL) as app:
         app.telemetry.execute("mill.ground", {}, {"details": Details("ida@mill.example", "oat")})
 
     details = collector.log("mill.ground").attributes["mill.details"]
-    assert details.endswith("Details(email=***, token_name='oat')")
+    assert details.endswith("Details(email=***, grain='oat')")
 
 
 @pytest.mark.security

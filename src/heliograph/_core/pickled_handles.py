@@ -31,6 +31,7 @@ _GLOBAL_PARTS: Final = frozenset(
         "sensitive_attributes",
         "unexported_context",
         "unexported_bindings",
+        "public_context",
         "context_attributes",
     }
 )

@@ -1,12 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds secrets by their names and formats, without knowing any catalog.
+"""Finds secrets by their names and formats. `catalog._redaction` decides where that applies.
 
-From the narrowest to the widest, this package offers:
-
-*   `urls.is_secret`, which classifies a name against the only list of secret names;
-*   `urls.redact_declared`, for the URLs in a declared field or a metric tag;
-*   `urls.redacted_urls`, for URL attributes;
-*   `scanner.SecretScanner`, for messages and the values that no catalog declares.
-
-`catalog._redaction` decides where these apply.
+*   `scanner` is the entry point, for strings and the values that contain them.
+*   `urls` has the only list of secret names, and the rules for URLs. Standalone modules embed it.
+*   `text`, `named_values` and `json_text` have the rules for free text and for JSON, and `clues`
+    lets most text skip them.
+*   `truncation` keeps a length limit from making a secret unrecognizable.
 """

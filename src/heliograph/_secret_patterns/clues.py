@@ -3,52 +3,60 @@
 
 Every exported message is searched, including prompts of many kilobytes. `re` is over ten times as
 fast for a pattern that starts with a literal character, so these tests start at a delimiter. To
-find the name that precedes a delimiter, they search the reversed text.
+find the name that precedes a delimiter, they search the reversed text. A test for a single
+character is faster still, so it comes first where it can rule out a whole pass.
 
 A test may be true for a harmless text, but must never be false for one that its pattern matches.
 """
 
 from __future__ import annotations
 
-import re
+from collections.abc import Callable
 from functools import lru_cache
-from string import ascii_lowercase, ascii_uppercase
 from typing import Final
 
-from heliograph._secret_patterns.urls import is_secret
+from heliograph._secret_patterns.urls import (
+    ONE_TIME_KEYWORD,
+    find_all,
+    is_secret,
+    is_secret_parameter,
+)
 from heliograph._util.lazy_patterns import lazy_pattern
 
-_FOLDING: Final = bytes.maketrans(
-    f"{ascii_uppercase}?;#".encode(), f"{ascii_lowercase}&&&".encode()
-)
 # The ASCII ranges are redundant, but `re` tests them faster than `\w`.
 _WORD: Final = r"a-zA-Z0-9_.\w-"
 # `name:` or `"two words":`, reversed.
 _REVERSED_NAME: Final = lazy_pattern(
     rf""":[ \t]*+([\\"'`\])]++[ {_WORD}]{{1,128}}+|[{_WORD}]{{1,128}}+)"""
 )
-_PAIR: Final = lazy_pattern(rf"""\(b?["']([{_WORD}]++)["'],""")
-_LONG_OPTION: Final = lazy_pattern(r"--[\w-]++")
-_SQL_PASSWORD: Final = re.compile(rb"password ++'")
-_PARAMETER: Final = re.compile(rb'&[^&=\s"]*+=')
-# The ends of names in a percent-encoded form, and in a multipart form or its `repr`.
-_FORM_DELIMITERS: Final = ("%5", '"\r', '"\\r')
+_PAIR: Final = lazy_pattern(rf"""\(b?["']([{_WORD}]{{1,128}}+)["'],""")
+_LONG_OPTION: Final = lazy_pattern(r"(--[\w-]{1,126}+)")
+_SQL_PASSWORD: Final = lazy_pattern(r"(?i)password ++'")
+_PARAMETER: Final = lazy_pattern(r'&([^&=\s"]{0,768}+)=')
 _LONG_SEGMENT: Final = lazy_pattern(r"/[\w.:=+~$%-]{20}")
+_PATH_KEYWORDS: Final = {
+    *ONE_TIME_KEYWORD.lower().encode().split(b"|"),
+    *(b"/bot", b"/services/", b"/webhooks/"),
+}
 
 
 def fold(text: str) -> bytes:
-    """Return a lowercase copy of a string, with `&` in place of each delimiter of parameters.
+    """Return a lowercase copy of a string.
 
     Bytes are much faster to convert and search than a string with a character beyond Latin-1.
     """
-    return text.encode(errors="replace").translate(_FOLDING)
+    return text.encode(errors="replace").lower()
 
 
-def find_names(text: str) -> set[str]:
-    """Return the names that a value may follow, as in `name=x` and `("name", "x")`."""
-    reversed_text = text[::-1].replace("=", ":")
-    names = {*_PAIR.findall(text.replace("[", "("))}
-    return names.union(*map(_names_in, {*_REVERSED_NAME.findall(reversed_text)}))
+def has_name(text: str, is_wanted: Callable[[str], bool]) -> bool:
+    """Return whether a value may follow a wanted name, as in `name=x` and `("name", "x")`."""
+    if ":" in text or "=" in text:
+        for reversed_name in find_all(_REVERSED_NAME, text[::-1].replace("=", ":")):
+            name, last_word = _names_in(reversed_name)
+            if is_wanted(name) or is_wanted(last_word):
+                return True
+    has_pair = ("(" in text or "[" in text) and ("'" in text or '"' in text)
+    return has_pair and any(map(is_wanted, find_all(_PAIR, text.replace("[", "("))))
 
 
 @lru_cache(4096)
@@ -61,18 +69,28 @@ def _names_in(reversed_match: str) -> tuple[str, str]:
 def may_name_a_secret(text: str, folded: bytes) -> bool:
     """Return whether a value in the text may follow a secret name."""
     return (
-        any(map(is_secret, find_names(text)))
-        or ("--" in text and any(map(is_secret, _LONG_OPTION.findall(text))))
-        or ("'" in text and _SQL_PASSWORD.search(folded) is not None)
-        or any(map(text.__contains__, _FORM_DELIMITERS))
+        has_name(text, is_secret)
+        or ("-" in text and "--" in text and any(map(is_secret, find_all(_LONG_OPTION, text))))
+        or ("'" in text and b"password " in folded and _SQL_PASSWORD.search(text) is not None)
+        # The ends of names in a percent-encoded form, and in a multipart form or its `repr`.
+        or ("%" in text and "%5" in text)
+        or ("\r" in text and '"\r' in text)
+        or ("\\" in text and '"\\r' in text)
     )
 
 
-def may_have_parameter(folded: bytes) -> bool:
-    """Return whether the text has something like a URL's `?name=`, which may be percent-encoded."""
-    return b"%2" in folded or b"%3" in folded or _PARAMETER.search(folded) is not None
+def may_have_parameter(text: str) -> bool:
+    """Return whether the text has a URL's `?secret=`, or may have a percent-encoded one."""
+    if "%" in text and ("%2" in text or "%3" in text):
+        return True
+    if "=" not in text:
+        return False
+    unified = text.replace("?", "&").replace(";", "&").replace("#", "&")
+    return any(map(is_secret_parameter, find_all(_PARAMETER, unified)))
 
 
-def may_have_one_time_link(text: str) -> bool:
-    """Return whether the text has a path segment that is long enough to be a token."""
-    return "%2" in text or _LONG_SEGMENT.search(text) is not None
+def may_have_path_token(text: str) -> bool:
+    """Return whether the text has a path segment that could be a token, and a keyword."""
+    if ("%" in text and "%2" in text) or ("/" in text and _LONG_SEGMENT.search(text)):
+        return any(map(fold(text).__contains__, _PATH_KEYWORDS))
+    return False

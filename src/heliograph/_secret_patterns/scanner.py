@@ -3,28 +3,47 @@
 
 from __future__ import annotations
 
-import json
+import operator
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import lru_cache
+from io import StringIO
 from itertools import pairwise
+from string.templatelib import Template
 from typing import Any, Final, NamedTuple
 
 from heliograph._plain import WIDE, Limits, Plain, plain
 from heliograph._secret_patterns import text as patterns
+from heliograph._secret_patterns.json_text import is_json, redact_json
+from heliograph._secret_patterns.named_values import (
+    LONE_IDENTIFIER,
+    Syntax,
+    find_rejected_inputs,
+    redact_ranges,
+)
 from heliograph._secret_patterns.truncation import SCAN_MARGIN
-from heliograph._secret_patterns.urls import REDACTED, is_secret, url_of
+from heliograph._secret_patterns.urls import (
+    MAX_BULK_LENGTH,
+    REDACTED,
+    is_credential,
+    is_secret,
+    redact_urls_in,
+    url_of,
+)
 from heliograph._util.lazy_patterns import lazy_pattern
 
-MAX_CACHED_TEXT_LENGTH: Final = 1024
-"""The results for strings up to this length are cached."""
+MAX_SHORT_TEXT_LENGTH: Final = 1024
+"""The results for thousands of strings up to this length are cached, and for a few longer ones."""
 
 # The ASCII ranges are redundant, but `re` tests them faster than `\w`.
 _SINGLE_WORD: Final = lazy_pattern(r"[a-zA-Z0-9_.\w-]{1,128}+")
 _LONG_OPTION: Final = lazy_pattern(r"--[\w-]{1,128}")
-# A stack trace's frame with its source lines, or the statement in one of SQLAlchemy's errors.
+# A stack trace's frame with its source lines, or the statement in one of SQLAlchemy's errors. The
+# last frame includes the exception's class, which isn't the name of the message that follows it.
 _CODE: Final = lazy_pattern(
-    r'(?m)^(?P<indent>[ |]++)File "[^\n]*+(?:\n(?P=indent)  [^\n]*+)*|^\[SQL: (?s:.*?)(?:\]$|\Z)'
+    r'(?m)^(?P<indent>[ |]++)File "[^\n]*+(?:\n(?P=indent)  [^\n]*+)*+'
+    rf"(?:\n[ |]*+(?:[\w<>]++\.)*+[A-Z][A-Za-z0-9]*+: (?!{LONE_IDENTIFIER}))?"
+    r"|^\[SQL: (?s:.*?)(?:\]$|\Z)"
 )
 
 _MIN_NUMERIC_SECRET: Final = 100
@@ -43,11 +62,20 @@ def is_secret_field(name: str, value: object) -> bool:
     return True
 
 
+def is_credential_field(name: str, value: object) -> bool:
+    """Return whether a field is secret even if it is declared, unless it is marked public."""
+    return not isinstance(value, int | float | None) and is_credential(name) and is_secret(name)
+
+
 def mask_keys(value: Any, names: frozenset[str]) -> Any:
     """Return a copy of a result of `plain`, in which these keys are masked at any depth."""
     if type(value) is dict:
         return {key: REDACTED if key in names else mask_keys(value[key], names) for key in value}
-    return [mask_keys(item, names) for item in value] if type(value) is list else value
+    if type(value) is not list:
+        return value
+    if len(value) == 2 and type(value[0]) is str and value[0] in names:
+        return [value[0], REDACTED]
+    return [mask_keys(item, names) for item in value]
 
 
 def is_plain_word(text: str) -> bool:
@@ -59,6 +87,11 @@ def is_plain_word(text: str) -> bool:
         return "eyJ" not in text
     # Every key prefix has one of these letters, which numbers and UUIDs lack.
     return not ("eyJ" in text or "s" in text or "g" in text or "x" in text or "I" in text)
+
+
+def may_change_declared(text: str) -> bool:
+    """Return whether `SecretScanner.declared_text` could change a string."""
+    return "=" in text or "://" in text or "eyJ" in text or "-----" in text
 
 
 class SecretScanner(NamedTuple):
@@ -74,22 +107,63 @@ class SecretScanner(NamedTuple):
 
     def text(self, text: str) -> str:
         """Redact a message. JSON stays valid, and stack frames and SQL only lose literals."""
-        if is_plain_word(text):
-            return text
-        is_short = len(text) <= MAX_CACHED_TEXT_LENGTH
-        return _redact_text_cached(self, text) if is_short else _redact_text(self, text)
+        return text if is_plain_word(text) else _cache_for(text)(_redact_text, self, text)
 
     def statement(self, statement: str) -> str:
         """Redact a database statement, in which only a literal or a comment can hold a secret."""
-        if self.text(statement) == statement:  # this is cached, and statements repeat
-            return statement
-        return _apply_patterns(self, statement, "sql")
+        return _cache_for(statement)(_redact_statement, self, statement)
+
+    def declared_text(self, text: str) -> str:
+        """Redact a string that a catalog declares, which loses nothing that could be data."""
+        if not may_change_declared(text):
+            return text
+        text = redact_urls_in(text)
+        return patterns.redact_certain_secrets(text) if self.finds_secrets else text
 
     def hides(self, key: str, value: object) -> bool:
         """Return whether a field's whole value must be masked."""
         if value is None:
             return False
         return key in self.keys or (self.finds_secrets and is_secret_field(key, value))
+
+    def hides_next_item(self, item: object, *, is_pair: bool) -> bool:
+        """Return whether a list's item is a secret option, or the private name of a pair."""
+        if not isinstance(item, str):
+            return False
+        if is_pair and _SINGLE_WORD.fullmatch(item):
+            return self.hides(item, "")
+        is_option = item.startswith("--") and _LONG_OPTION.fullmatch(item) is not None
+        return is_option and self.finds_secrets and is_secret(item)
+
+    def items(self, items: list[Any], redact: Callable[[Any], Any]) -> list[Any]:
+        """Mask the value of a header pair or an option, and pass the other items to `redact`."""
+        if len(items) == 2 and self.hides_next_item(items[0], is_pair=True):
+            return [items[0], REDACTED]
+        return [
+            REDACTED
+            if self.hides_next_item(previous, is_pair=False) and not str(item).startswith("--")
+            else redact(item)
+            for previous, item in pairwise([None, *items])
+        ]
+
+    def render(self, template: Template) -> str:
+        """Format a t-string, and mask the values whose expression is a private name.
+
+        Objects are shown by their `repr`, since the `str` of a wrapper may reveal its secret.
+        Formats are ignored, because they may be meant for another consumer, such as an SQL driver.
+        """
+        parts = []
+        for part in template:
+            value = part
+            if not isinstance(part, str):
+                value = part.value
+                names = part.expression, part.expression.rpartition(".")[2]
+                if any(self.hides(name, value) for name in names):
+                    value = REDACTED
+            if isinstance(value, Template):
+                value = self.render(value)
+            parts.append(value if type(value) is str else repr(value))
+        return "".join(parts)
 
     def value(self, value: Any) -> Any:
         """Redact any value. An object that contains a secret becomes its `plain` form."""
@@ -106,19 +180,26 @@ class SecretScanner(NamedTuple):
                 for key, item in value.items()
             }
         if type(value) in {list, tuple}:
-            if self.finds_secrets:
-                return type(value)(redact_items([*value], self.value))
-            return type(value)(map(self.value, value))
+            return type(value)(self.items([*value], self.value))
         simplified = self.simplify(value)
         redacted = self.value(simplified)
-        return value if redacted == simplified else redacted
+        return value if redacted == simplified and type(value) is not Template else redacted
 
-    def fields(self, values: Mapping[str, Any], declared: Collection[str]) -> dict[str, Any]:
-        """Redact an event's values for a `repr`. One with nothing to hide stays the same object."""
+    def fields(
+        self, values: Mapping[str, Any], declared: Collection[str], public: Collection[str] = ()
+    ) -> dict[str, Any]:
+        """Redact an event's values for a `repr`. One with nothing to hide stays the same object.
+
+        Args:
+            values: The measurements or the metadata.
+            declared: The keys that the event's catalog declares.
+            public: Those that it marks as public despite their names.
+        """
         redacted = {**values}
         for key, value in values.items():
             simplified = self.simplify(value)
-            if value is not None and key not in declared and is_secret_field(str(key), value):
+            is_private = is_credential_field if key in declared else is_secret_field
+            if value is not None and key not in public and is_private(str(key), value):
                 redacted[key] = REDACTED
                 continue
             masked = self.value(simplified)
@@ -129,7 +210,10 @@ class SecretScanner(NamedTuple):
     def simplify(self, value: object, *, messages: bool = True) -> Plain:
         """Convert a value like `plain`, but so that `value` can still recognize its secrets."""
         limits = Limits(
-            text=WIDE.text + SCAN_MARGIN, decode=self._reveal, rewrite_record=self.label_record
+            text=WIDE.text + SCAN_MARGIN,
+            decode=self._reveal,
+            rewrite_record=self.label_record,
+            render_template=self.render,
         )
         return plain(value, limits, messages=messages)
 
@@ -172,59 +256,41 @@ redact_text: Final = SecretScanner().text
 
 
 def _redact_text(scanner: SecretScanner, text: str) -> str:
+    if text.lstrip().startswith(("{", "[")) and is_json(text):
+        return redact_json(text, scanner)
     redacted = _apply_patterns(scanner, text)
-    if redacted == text:
-        return text  # most text has no secret, so its structure doesn't matter
-    if text.lstrip().startswith(("{", "[")):
-        with suppress(ValueError, RecursionError):
-            parsed = json.loads(text, object_pairs_hook=_reject_repeated_keys)
-            masked = scanner.value(parsed)
-            return text if masked == parsed else json.dumps(masked, ensure_ascii=text.isascii())
-    parts: list[str] = []
+    if redacted == text or not _CODE.search(text):
+        return redacted  # most text has no secret, so its structure doesn't matter
+    output = StringIO()
     consumed = 0
     for code in _CODE.finditer(text):
-        parts.append(_apply_patterns(scanner, text[consumed : code.start()]))
-        parts.append(_apply_patterns(scanner, code[0], "python" if code["indent"] else "sql"))
+        output.write(_apply_patterns(scanner, text[consumed : code.start()]))
+        output.write(_apply_patterns(scanner, code[0], "python" if code["indent"] else "sql"))
         consumed = code.end()
-    return "".join(parts) + _apply_patterns(scanner, text[consumed:]) if parts else redacted
+    return output.getvalue() + _apply_patterns(scanner, text[consumed:])
 
 
-def _reject_repeated_keys(items: list[tuple[str, Any]]) -> dict[str, Any]:
-    """Build a JSON object, unless that would drop a value, which may hold the secret."""
-    parsed = dict(items)
-    if len(parsed) < len(items):
-        raise ValueError("repeated key")
-    return parsed
+def _redact_statement(scanner: SecretScanner, statement: str) -> str:
+    if _redact_text(scanner, statement) == statement:
+        return statement
+    return _apply_patterns(scanner, statement, "sql")
 
 
-# Queries, hosts and paths repeat.
-_redact_text_cached: Final = lru_cache(4096)(_redact_text)
+# Hosts and paths repeat, and so do some long strings, such as an ORM's queries and system prompts.
+_call_cached: Final = lru_cache(4096)(operator.call)
+_call_cached_long: Final = lru_cache(64)(operator.call)
 
 
-def _apply_patterns(scanner: SecretScanner, text: str, syntax: patterns.Syntax = "text") -> str:
+def _cache_for(text: str) -> Callable[..., str]:
+    """Return a version of `operator.call` whose cache suits the string's length."""
+    if len(text) <= MAX_SHORT_TEXT_LENGTH:
+        return _call_cached
+    return _call_cached_long if len(text) <= MAX_BULK_LENGTH else operator.call
+
+
+def _apply_patterns(scanner: SecretScanner, text: str, syntax: Syntax = "text") -> str:
+    if "=" in text and ", input_value=" in text:
+        text = redact_ranges(text, find_rejected_inputs(text, lambda key: scanner.hides(key, "")))
     if scanner.keys:
         text = patterns.mask_printed_keys(text, scanner.keys, syntax)
     return patterns.redact_secrets(text, syntax) if scanner.finds_secrets else text
-
-
-def redact_printed_fields(text: str, names: frozenset[str]) -> str:
-    """Mask the printed fields whose keys are secret or in `names`, and redact the rest as text."""
-    return redact_text(patterns.mask_printed_fields(text, names))
-
-
-def redact_items(items: list[Any], redact: Callable[[Any], Any]) -> list[Any]:
-    """Mask the secret of a header pair or a command line, and pass the other items to `redact`."""
-    name = items[0] if len(items) == 2 else None
-    if isinstance(name, str) and _SINGLE_WORD.fullmatch(name) and is_secret(name):
-        return [name, REDACTED]
-    return [
-        REDACTED if _is_secret_argument(previous, item) else redact(item)
-        for previous, item in pairwise([None, *items])
-    ]
-
-
-def _is_secret_argument(option: object, argument: object) -> bool:
-    """Return whether two elements of a command line are a secret option and its value."""
-    if not isinstance(option, str) or not _LONG_OPTION.fullmatch(option):
-        return False
-    return is_secret(option) and not str(argument).startswith("--")

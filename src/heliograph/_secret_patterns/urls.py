@@ -2,16 +2,23 @@
 """Recognize secret names, and redact the secrets in URLs, in linear time.
 
 Standalone modules contain this file as the body of a function. It must therefore
-run on Python 3.10, import only the standard library, and fit in 84 columns.
+run on Python 3.10, import only the standard library, and fit in 84 columns. That
+version has no possessive quantifiers, and `re` keeps a frame for each repetition
+of a group, so only single characters may repeat without a bound.
 """
 
 # fmt: off
+import io
+import os
 import re
 import typing as t  # qualified names, which do not shadow a standalone module's
 from collections import abc
 from functools import cache, lru_cache
 
 REDACTED: t.Final = "***"
+ALLOW_NAMES_VARIABLE: t.Final = "HELIOGRAPH_ALLOW_NAMES"
+MAX_BULK_LENGTH: t.Final = 65_536
+"""Longer strings are processed one match at a time, which takes less memory."""
 HTTP_ROUTE: t.Final = "http.route"
 URL_ATTRIBUTES: t.Final = frozenset({
     "url.full", "url.original", "url.path", "url.query", "url.fragment",
@@ -43,21 +50,34 @@ _SENSITIVE_NAME: t.Final = (
     r"|(?:_auth|_signature|^_session"
     r"|(?:admin|db|mail|mq|postgres|redis|smtp|sql|user)_?pass)_$"
 )
+# These names leave no doubt, unlike `token` or `session_id`.
+_CREDENTIAL_NAME: t.Final = (
+    r"(?:pass_?(?:word|wd|phrase)|(?:api|secret|private)_?key|client_?secret"
+    r"|(?:access|refresh)_?token)_$"
+)
 # Too common to count as secrets anywhere but in a URL.
 _URL_ONLY_SECRET_NAMES: t.Final = frozenset({"code", "key", "pass", "sid", "sig"})
 # Splits `X-Api-Key`, `apiKey` and `APIKey` into words.
 _WORD_BOUNDARY: t.Final = r"[^A-Za-z]+|(?<=[a-z])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])"
+_MAX_NAME_LENGTH: t.Final = 1024
 
 # The parts of a URL.
+# A user and a password with a slash, unlike a port or its placeholder and a path.
+_SLASHED_LOGIN: t.Final = (
+    r'[\w.-]*:(?!\d*[/?#]|[{<$%\\])[^\s"@]{1,256}(?:@[^/\s"]*)?'
+)
 # `://user:password@` or `://token@`.
-_USERINFO: t.Final = r'://(?:[^/\s"?#:]*:[^/\s"]*|[^/\s"?#]+)@'
+_USERINFO: t.Final = (
+    rf'://(?:[^/\s"?#:]*:[^/\s"]*|[^/\s"?#]+|{_SLASHED_LOGIN})@'
+)
 # Only `://user:password@`, since the user of `ssh://git@host` is no secret. A port
 # before a query isn't a password, and neither is a tag before an image's digest.
 _LOGIN: t.Final = (
-    r'://[^/\s"?#:\[]*:(?!\d+[?#;][^/\s@=]*=)[^/\s"]*@(?!sha\d{3}:)'
+    rf'://(?![^/\s"?#:]*:\d+[?#;][^/\s@=]*=)'
+    rf'(?:[^/\s"?#:\[]*:[^/\s"]*|{_SLASHED_LOGIN})@(?!sha\d{{3}}:)'
 )
 # A URL from its `://` on. In JSON, it ends before a quote that may be escaped.
-_URL_IN_TEXT: t.Final = r'://(?:[^\s"\\]|\\[^\s"])+'
+_URL_IN_TEXT: t.Final = r'://[^\s"]*[^\s"\\]'
 # `?name=` or `&name=`, even in a percent-encoded URL such as the value of `?next=`.
 # The name ends at any delimiter. It has spaces if a server has decoded the query.
 NAME_START: t.Final = r"(?:[?&;#]|%(?:25)?(?:3[BFbf]|26))"
@@ -66,7 +86,7 @@ NAME_END: t.Final = r"(?:=|%(?:25)?3[Dd])"
 _PARAMETER_NAME: t.Final = rf"{NAME_START}({NAME_CHARACTER}{{0,768}}){NAME_END}"
 _PARAMETER_VALUE: t.Final = r"[^&]+"
 # This also ends with a string literal, as in the `repr` of a URL object.
-_PARAMETER_VALUE_IN_TEXT: t.Final = r"(?:[^&']|'(?![,)\]>]))+"
+_PARAMETER_VALUE_IN_TEXT: t.Final = r"(?!'[,)\]>])[^&]+?(?=&|'[,)\]>]|\Z)"
 # The origin, which may be empty, the path, and the query.
 _URL_PARTS: t.Final = r"(?s)(\w+://[^/?]*|)([^?]*)(.*)"
 
@@ -80,16 +100,23 @@ _ROUTE_WILDCARD: t.Final = r"path:|:path|\.[*+]|/\*|\)\?|\(\?:"
 
 # One-time links, such as `/reset/MQ/TOKEN`, which are recognized without a route.
 # Spelled out, because `re` searches faster if alternatives start with a literal.
-_ONE_TIME_KEYWORD: t.Final = (
+ONE_TIME_KEYWORD: t.Final = (
     r"activat|confirm|invit|reset|verif|Activat|Confirm|Invit|Reset|Verif"
 )
 # The keyword and the rest of the path, which may be percent-encoded.
 _ONE_TIME_PATH: t.Final = (
-    rf"(?:{_ONE_TIME_KEYWORD})(?<![Pp]reset)"
+    rf"(?:{ONE_TIME_KEYWORD})(?<![Pp]reset)"
     r"[\w-]{0,32}(?:\.php|\.aspx)?(?:/|%2[Ff])[\w.:%/@=+~$-]*"
 )
-# A slash, and a segment that is long enough to be a token.
-_LONG_SEGMENT: t.Final = r"(/|%2[Ff])((?:[\w.:=+~$-]|%2[4Bb]|%3[ADad]){20,})"
+# A slash, and a segment, which may have an encoded `$`, `+`, `:` or `=`.
+_SEGMENT: t.Final = r"(/|%2[Ff])([^/@]*?)(?=[/@]|%(?!2[4Bb]|3[ADad])|\Z)"
+_MIN_TOKEN_LENGTH: t.Final = 20
+
+# The paths of Telegram's bots, and of Slack's and Discord's webhooks.
+_API_PATH: t.Final = (
+    r"(/(?:bot\d{5,16}(?::|%3[Aa])|services/T[A-Z\d]{8,12}/B[A-Z\d]{8,12}/"
+    r"|api/(?:v\d\d?/)?webhooks/\d{17,20}/))[\w-]{20,}"
+)
 
 
 @cache
@@ -98,11 +125,48 @@ def _compile(pattern: str) -> re.Pattern[str]:
     return re.compile(pattern)
 
 
+def substitute(
+    pattern: re.Pattern[str], replace: abc.Callable[[re.Match[str]], str], text: str
+) -> str:
+    """Like `pattern.sub`, which holds an object for each match until it returns."""
+    if len(text) <= MAX_BULK_LENGTH:
+        return pattern.sub(replace, text)
+    output = io.StringIO()
+    consumed = 0
+    for match in pattern.finditer(text):
+        output.write(text[consumed : match.start()] + replace(match))
+        consumed = match.end()
+    return output.getvalue() + text[consumed:]
+
+
+def find_all(pattern: re.Pattern[str], text: str) -> abc.Iterable[str]:
+    """Return what a pattern's only group matches, in any order and at least once."""
+    if len(text) <= MAX_BULK_LENGTH:
+        return set(pattern.findall(text))
+    return (match[1] for match in pattern.finditer(text))
+
+
+def is_allowed(name: str) -> bool:
+    """Return whether the operator has listed this exact name as harmless."""
+    names = os.environ.get(ALLOW_NAMES_VARIABLE, "")
+    return name in map(str.strip, names.split(","))
+
+
+def _matches_name(pattern: str, name: str) -> bool:
+    words = _compile(_WORD_BOUNDARY).sub("_", f" {name[-_MAX_NAME_LENGTH:]} ")
+    return bool(_compile(pattern).search(words.lower()))
+
+
 @lru_cache(4096)
 def is_secret(name: str) -> bool:
     """Return whether a name suggests a password, a token or a similar secret."""
-    words = _compile(_WORD_BOUNDARY).sub("_", f" {name} ").lower()
-    return bool(_compile(_SENSITIVE_NAME).search(words))
+    return _matches_name(_SENSITIVE_NAME, name) and not is_allowed(name)
+
+
+@lru_cache(1024)
+def is_credential(name: str) -> bool:
+    """Return whether a name can only mean a secret, regardless of `is_allowed`."""
+    return _matches_name(_CREDENTIAL_NAME, name)
 
 
 def redact_url(url: str, route: str = "") -> str:
@@ -121,11 +185,14 @@ def redact_url(url: str, route: str = "") -> str:
         if not _compile(_ROUTE_WILDCARD).search(route):
             redacted = redact_path(path, template)
         if redacted is None:  # the secret could be any segment but a literal
-            literals = {"", *template}
-            parts = path.split("/")
-            redacted = "/".join(p if p in literals else REDACTED for p in parts)
+            literals = set(template)
+            redacted = substitute(
+                _compile("[^/]+"),
+                lambda part: part[0] if part[0] in literals else REDACTED,
+                path,
+            )
         url = origin + redacted + query
-    return redact_one_time_links(url)
+    return redact_path_tokens(url)
 
 
 def redacted_urls(attributes: abc.Mapping[str, t.Any]) -> dict[str, t.Any]:
@@ -145,18 +212,18 @@ def redacted_urls(attributes: abc.Mapping[str, t.Any]) -> dict[str, t.Any]:
     return changed
 
 
-def redact_declared(text: str) -> str:
+def redact_urls_in(text: str) -> str:
     """Redact only the passwords and secret query parameters of a string's URLs.
 
     Unlike `redact_url`, this leaves alone whatever may be data.
     """
     if "://" not in text or not ("@" in text or "=" in text or "%" in text):
         return text
-    return _compile(_URL_IN_TEXT).sub(_redact_declared_url, text)
+    return substitute(_compile(_URL_IN_TEXT), _redact_login_and_query, text)
 
 
-def _redact_declared_url(match: re.Match[str]) -> str:
-    url = _compile(_LOGIN).sub(f"://{REDACTED}@", match[0])
+def _redact_login_and_query(match: re.Match[str]) -> str:
+    url = redact_userinfo(match[0], _LOGIN)
     return redact_parameters(url, _PARAMETER_NAME, _PARAMETER_VALUE_IN_TEXT)
 
 
@@ -172,46 +239,53 @@ def url_of(value: object) -> t.Any:
 
 
 @lru_cache(4096)
-def _is_secret_parameter(name: str) -> bool:
-    words = re.sub("%(?:25)?[0-9A-Fa-f]{2}", "_", name)
-    return is_secret(words) or name.lower() in _URL_ONLY_SECRET_NAMES
+def is_secret_parameter(name: str) -> bool:
+    """Return whether a query parameter's name, which may be encoded, is secret."""
+    if name.lower() in _URL_ONLY_SECRET_NAMES:
+        return not is_allowed(name)
+    return is_secret(re.sub("%(?:25)?[0-9A-Fa-f]{2}", "_", name))
 
 
-def redact_userinfo(text: str) -> str:
+def redact_userinfo(text: str, pattern: str = _USERINFO) -> str:
     """Redact the credentials before the host of each URL in a string."""
-    return _compile(_USERINFO).sub(f"://{REDACTED}@", text) if "@" in text else text
+    if "@" not in text:
+        return text
+    return substitute(_compile(pattern), lambda _: f"://{REDACTED}@", text)
 
 
 def redact_parameters(text: str, name_pattern: str, value_pattern: str) -> str:
     """Redact what `value_pattern` matches after each secret parameter's name."""
-    if not any(map(_is_secret_parameter, _compile(name_pattern).findall(text))):
+    if not any(map(is_secret_parameter, find_all(_compile(name_pattern), text))):
         return text  # the common case, which is faster than the loop
-    parts: list[str] = []
+    output = io.StringIO()
     consumed = position = 0
     while match := _compile(name_pattern).search(text, position):
         position = match.end()
-        secret = _is_secret_parameter(match[1])
+        secret = is_secret_parameter(match[1])
         if secret and (value := _compile(value_pattern).match(text, position)):
-            parts.extend([text[consumed:position], REDACTED])
+            output.write(text[consumed:position] + REDACTED)
             consumed = position = value.end()
-    return "".join(parts) + text[consumed:]
+    return output.getvalue() + text[consumed:]
 
 
-def redact_one_time_links(text: str) -> str:
-    """Redact the segments of one-time links that look like tokens.
+def redact_path_tokens(text: str) -> str:
+    """Redact the tokens of one-time links, and those of well-known APIs.
 
     No route is known for a link in `?next=`, or if middleware redirects a request.
     """
-    return _compile(_ONE_TIME_PATH).sub(_redact_link_tokens, text)
+    if "/bot" in text or "/services/" in text or "/webhooks/" in text:
+        text = substitute(_compile(_API_PATH), lambda path: path[1] + REDACTED, text)
+    return substitute(_compile(_ONE_TIME_PATH), _redact_link_tokens, text)
 
 
 def _redact_link_tokens(path: re.Match[str]) -> str:
     def redact(match: re.Match[str]) -> str:
         slash, segment = match.groups()
-        is_token = any(map(str.isdigit, segment)) and not segment.endswith(".py")
-        return slash + REDACTED if is_token else match[0]
+        is_token = len(segment) >= _MIN_TOKEN_LENGTH and re.search(r"\d", segment)
+        is_source = segment.endswith(".py")
+        return slash + REDACTED if is_token and not is_source else match[0]
 
-    return _compile(_LONG_SEGMENT).sub(redact, path[0])
+    return substitute(_compile(_SEGMENT), redact, path[0])
 
 
 @lru_cache(1024)
@@ -223,7 +297,7 @@ def parse_secret_route(route: str) -> tuple[str, ...]:
     `/reset/{user}/{token}` becomes `("reset", "", "***")`.
     """
     # `{code}` is secret in `/confirm/{code}`, but not in `/countries/{code}`.
-    is_one_time = _compile(_ONE_TIME_KEYWORD).search(route)
+    is_one_time = _compile(ONE_TIME_KEYWORD).search(route)
     extra_names = _URL_ONLY_SECRET_NAMES if is_one_time else frozenset[str]()
     segments = _compile(_ROUTE_REGEX_SYNTAX).sub("", route).strip("/").split("/")
     for position, segment in enumerate(segments):
@@ -240,7 +314,7 @@ def redact_path(path: str, template: tuple[str, ...]) -> str | None:
     Matching starts at the end, because routes lack their application's mount path.
     """
     stripped = path.rstrip("/")
-    segments = stripped.split("/")
+    segments = stripped.rsplit("/", len(template))
     if len(segments) < len(template):
         return None
     for position, expected in enumerate(template, len(segments) - len(template)):

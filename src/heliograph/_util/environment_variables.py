@@ -17,6 +17,7 @@ from heliograph._util import former_names
 _PREFIX: Final = "HELIOGRAPH_"
 KNOWN_VARIABLES: Final = frozenset(
     {
+        "HELIOGRAPH_ALLOW_NAMES",
         "HELIOGRAPH_AUTO_INSTRUMENT",
         "HELIOGRAPH_BEAM_COOKIE",
         "HELIOGRAPH_CATALOGS",

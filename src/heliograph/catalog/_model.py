@@ -123,6 +123,8 @@ class FieldSpec:
     """How `heliograph.beam` reads the field from a node."""
     declines_attribute: bool = field(default=False, compare=False)
     """Whether the catalog specifies `attribute: none`, as opposed to the type having none."""
+    marked_public: bool = field(default=False, compare=False)
+    """Whether the catalog specifies `sensitivity: public`, as a field named `password` must."""
 
 
 @set_module("heliograph.catalog")

@@ -20,6 +20,7 @@ from heliograph.catalog._model import (
     SpanSpec,
     Use,
 )
+from heliograph.catalog._redaction.credential_fields import is_public_credential
 
 
 class _LastRegistration:
@@ -64,9 +65,12 @@ def declarations_of(document: Document, *, compact: bool = False) -> dict[str, A
     measurements: dict[str, list[str]] = {}
     metadata: dict[str, list[str]] = {}
     urls: dict[str, dict[str, str | None]] = {}
+    public: dict[str, list[str]] = {}
     for name, event in document.events.items():
         span = document.spans.get(event.span or "")
         measurements[name], metadata[name] = _sensitive_keys(event, span.events if span else ())
+        uses = [use for sibling in (span.events if span else [event]) for use in sibling.metadata]
+        public[name] = sorted({use.key for use in uses if is_public_credential(use.field)})
         fields = [*event.context, *(use.field for use in event.metadata)]
         urls[name] = {field.key: field.attribute for field in fields if holds_url(field)}
     sensitive = [field for field in document.fields.values() if field.sensitive]
@@ -76,6 +80,12 @@ def declarations_of(document: Document, *, compact: bool = False) -> dict[str, A
         "sensitive_metadata": _without_empty(metadata),
         "sensitive_context": sorted({field.key for field in sensitive if field.context}),
         "sensitive_attributes": sorted({field.attribute for field in sensitive if field.attribute}),
+        "public_metadata": _without_empty(public),
+        "public_context": [
+            field.key
+            for field in document.fields.values()
+            if field.context and is_public_credential(field)
+        ],
         "class_only": [name for name, event in document.events.items() if event.class_only],
         "url_metadata": _without_empty(urls),
         **_public_attributes(document, compact=compact),

@@ -171,6 +171,7 @@ class TraitResolver:
                 policy.declared_metadata.get(event, ()),
                 traits.hidden_metadata,
                 quoted,
+                public=policy.public_metadata.get(event, ()),
                 messages=traits.messages,
             ),
             metadata,

@@ -20,7 +20,7 @@ from math import isfinite
 from typing import Any, Final
 
 from heliograph._plain import number_of, text_of, unwrapped
-from heliograph._secret_patterns.urls import redact_declared
+from heliograph._secret_patterns.urls import redact_urls_in
 from heliograph.metrics._definitions import Tag, TagType
 from heliograph.metrics._points import TagValue
 
@@ -44,7 +44,7 @@ class InvalidTagError(Exception):
 
 def as_text(value: str) -> str:
     """Redact a string's URLs, truncate it, and escape the characters that UTF-8 cannot encode."""
-    text = (redact_declared(value) if "://" in value else value)[:MAX_TAG_LENGTH]
+    text = (redact_urls_in(value) if "://" in value else value)[:MAX_TAG_LENGTH]
     if not text.isascii():
         text = text.encode("utf-8", "backslashreplace").decode()[:MAX_TAG_LENGTH]
     return text

@@ -13,10 +13,10 @@ import pytest
 from heliograph import Telemetry
 from heliograph._secret_patterns import clues as secret_clues
 from heliograph._secret_patterns import text as text_patterns
+from heliograph._secret_patterns.named_values import mask_printed_fields
 from heliograph._secret_patterns.scanner import (
     SecretScanner,
     is_secret_field,
-    redact_printed_fields,
     redact_text,
 )
 from heliograph._secret_patterns.urls import is_secret, redact_url, redacted_urls
@@ -302,7 +302,7 @@ def test_quick_tests_skip_nothing_that_the_patterns_would_redact(monkeypatch):
 
     monkeypatch.setattr(secret_clues, "may_name_a_secret", lambda *_: True)
     monkeypatch.setattr(secret_clues, "may_have_parameter", lambda _: True)
-    monkeypatch.setattr(secret_clues, "may_have_one_time_link", lambda _: True)
+    monkeypatch.setattr(secret_clues, "may_have_path_token", lambda _: True)
     monkeypatch.setattr(text_patterns, "_may_have_prefixed_key", lambda _: True)
 
     for text, expected in zip(texts, redacted, strict=True):
@@ -531,7 +531,7 @@ def test_redaction_takes_linear_time(unit):
 def test_redaction_of_printed_fields_takes_linear_time(unit):
     def cpu_seconds(length):
         started = time.thread_time()
-        redact_printed_fields("token=" + unit * (length // len(unit)), frozenset())
+        mask_printed_fields("token=" + unit * (length // len(unit)), frozenset())
         return time.thread_time() - started
 
     assert min(cpu_seconds(32_000) for _ in range(3)) < 80 * cpu_seconds(2_000) + 0.05

@@ -73,7 +73,7 @@ def test_stored_series_with_a_password_is_merged_into_the_redacted_one(tmp_path,
         worker.telemetry.execute(ORDER_EVENT, {}, {"broker": f"amqp://app:{password}@mq"})
 
     with monkeypatch.context() as earlier_release:
-        earlier_release.setattr(tag_values, "redact_declared", str)
+        earlier_release.setattr(tag_values, "redact_urls_in", str)
         old = FakeWorker(tmp_path, definition)
         count(old, "first")
         count(old, "second")

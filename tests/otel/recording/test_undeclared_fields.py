@@ -93,7 +93,7 @@ def test_secret_names_are_logged_once_and_only_when_reporting(caplog):
         convert(fields, unfit)
     (message,) = caplog.messages
     assert "session_id" in message
-    assert "rename" in message
+    assert "HELIOGRAPH_ALLOW_NAMES" in message
     assert "hunter2" not in message
 
 

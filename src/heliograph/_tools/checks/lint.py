@@ -34,6 +34,7 @@ from heliograph.catalog._mapping.exported import attribute_type
 from heliograph.catalog._mapping.shared_attributes import attribute_conflicts
 from heliograph.catalog._mapping.span_names import name_template_errors
 from heliograph.catalog._model import STANDARD_MEASUREMENTS, Document, EventSpec, FieldSpec, Use
+from heliograph.catalog._redaction.credential_fields import is_presumed_secret
 from heliograph.catalog._units import suggest_ucum_code
 
 Level: TypeAlias = Literal["error", "warning", "info"]
@@ -437,10 +438,13 @@ def _lint_fields(document: Document, others: Iterable[Document]) -> Iterator[Raw
         if field.type in {"string", "string[]"} and not field.examples and not field.values:
             message = f"field {name!r} has neither examples nor values; add an example"
             yield "field-example", name, message, field.where
-        if not field.sensitive and _may_hold_secret(field):
+        if not (field.sensitive or field.marked_public) and _may_hold_secret(field):
+            outcome = (
+                "is withheld, because" if is_presumed_secret(field) else "is exported, although"
+            )
             message = (
-                f"field {name!r} is not redacted, although its name suggests a secret; add "
-                f"'sensitivity: sensitive', or ignore field-secret:{name} if it is harmless"
+                f"field {name!r} {outcome} its name suggests a secret; add "
+                "'sensitivity: sensitive', or 'sensitivity: public' if it is harmless"
             )
             yield "field-secret", name, message, field.where
         if field.unit is not None and (code := suggest_ucum_code(field.unit)) is not None:

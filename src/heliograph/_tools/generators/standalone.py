@@ -92,7 +92,7 @@ def _render_loaders() -> list[str]:
     return [
         "def _load_url_rules() -> UrlRules:",
         _read_as_body(urls),
-        "    return UrlRules(redacted_urls, redact_declared, url_of)\n\n",
+        "    return UrlRules(redacted_urls, redact_urls_in, url_of, is_secret)\n\n",
         "@lru_cache(1)",
         "def _load_wrappers() -> Mapping[str, Any]:",
         _read_as_body(resumable_spans),

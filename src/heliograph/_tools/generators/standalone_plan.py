@@ -12,7 +12,8 @@ from collections.abc import Iterable
 
 from heliograph._secret_patterns.urls import (
     URL_ATTRIBUTES,
-    redact_declared,
+    is_secret,
+    redact_urls_in,
     redacted_urls,
     url_of,
 )
@@ -47,6 +48,7 @@ from heliograph.catalog._model import (
     MetricSpec,
     SpanSpec,
 )
+from heliograph.catalog._redaction.credential_fields import is_presumed_secret
 from heliograph.catalog._units import conversion
 
 
@@ -83,7 +85,7 @@ def build_plan(document: Document) -> ExportPlan:
 
 def _load_url_rules() -> UrlRules:
     """Stand in for the generated function of the same name, which contains these functions."""
-    return UrlRules(redacted_urls, redact_declared, url_of)
+    return UrlRules(redacted_urls, redact_urls_in, url_of, is_secret)
 
 
 def _list_exported(fields: Iterable[FieldSpec]) -> list[str]:
@@ -96,9 +98,12 @@ def _plan_event(event: EventSpec, document: Document) -> EventPlan:
     stacktrace_keys = [
         key for key, field in fields.items() if field.type == "stacktrace" and not field.sensitive
     ]
+    # The module takes a metric's tags from the event's attributes.
+    tags = [tag for metric in document.metrics.values() for tag in metric.tags]
+    shown = [field for field in fields.values() if field in tags or not is_presumed_secret(field)]
     return EventPlan(
         measurements=_list_exported(use.field for use in event.measurements),
-        metadata=_list_exported(fields.values()),
+        metadata=_list_exported(shown),
         severity=event.severity.upper() if event.log else None,
         failures=[
             FailureField(

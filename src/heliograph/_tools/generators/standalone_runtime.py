@@ -624,11 +624,12 @@ class MetricPlan(_Record):
 
 
 class UrlRules(_Record):
-    """The functions that redact URLs, which are only defined once they are needed."""
+    """The functions that find secrets, which are only defined once they are needed."""
 
     redact_attributes: Callable[[Mapping[str, Any]], dict[str, Any]]
     redact_text: Callable[[str], str]
     url_of: Callable[[object], Any]
+    is_secret: Callable[[str], bool]
 
 
 class ExportPlan(_Record):
@@ -1165,16 +1166,24 @@ def _unwrap(value: Any) -> Any:
 def _to_json_value(value: Any, hidden: Sequence[str], urls: UrlRules) -> Any:
     """Return a value that JSON can represent, with keys that can be sorted."""
     convert = partial(_to_json_value, hidden=hidden, urls=urls)
+
+    def hides(key: object, item: object) -> bool:
+        may_be_secret = not isinstance(item, (bool, float, type(None)))
+        return key in hidden or (may_be_secret and urls.is_secret(_to_text(key)))
+
     value = urls.url_of(_unwrap(value))
     names = getattr(value, "_fields", ()) if issubclass(type(value), tuple) else ()
-    if any(name in hidden for name in names):
+    if names and any(map(hides, names, value)):
         value = dict(zip(names, value, strict=False))
     if issubclass(type(value), Mapping):
         return {
-            _to_text(key): "***" if key in hidden else convert(item)
+            _to_text(key): "***" if hides(key, item) else convert(item)
             for key, item in value.items()
         }
     if issubclass(type(value), (list, tuple)):
+        is_pair = len(value) == 2 and type(value[0]) is str and " " not in value[0]
+        if is_pair and hides(*value):
+            return [value[0], "***"]
         return [convert(item) for item in value]
     if value is None or issubclass(type(value), (str, int, float)):
         return value

@@ -100,13 +100,14 @@ def _serialize_documentation(
 
 
 def _serialize_field(field: FieldSpec, document: Document) -> Values:
+    sensitivity = "public" if field.marked_public else None
     return _serialize_documentation(field, document) | _omit_empty(
         type=field.type,
         key=_unless_default(field.key, field.name),
         unit=field.unit,
         attribute=field.attribute or "none",  # an imported field has another catalog's default
         cardinality="high" if field.high_cardinality else None,
-        sensitivity="sensitive" if field.sensitive else None,
+        sensitivity="sensitive" if field.sensitive else sensitivity,
         context=field.context,
         values=list(field.values),
         examples=[

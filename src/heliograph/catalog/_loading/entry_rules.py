@@ -242,6 +242,7 @@ def _parse_field(
         hides=hides,
         erlang=_parse_erlang_field(state, entry),
         declines_attribute=declines_attribute,
+        marked_public=entry.get("sensitivity") == "public",
     )
 
 

@@ -207,7 +207,8 @@ _FIELD = Record(
         Key(
             "sensitivity",
             Choice("sensitivity", ("public", "sensitive")),
-            "Sensitive fields are redacted from exported data, and metrics can't aggregate them",
+            "Sensitive fields are redacted from exported data, and metrics can't aggregate them. "
+            "A field with a name such as `password` is only exported if it specifies `public`",
             default_description="public",
         ),
         Key(

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping
 from enum import Enum
 from typing import Any, Final
 
-from heliograph._secret_patterns.urls import redact_declared, url_of
+from heliograph._secret_patterns.urls import redact_urls_in, url_of
 from heliograph.catalog._model import STANDARD_METADATA, FieldSpec, SpanSpec
 
 _PLACEHOLDER: Final = re.compile(r"\{(\w+)\}")
@@ -81,7 +81,7 @@ def build_name_renderer(span: SpanSpec) -> Callable[[Mapping[str, Any]], str] | 
             try:
                 if isinstance(field_value, Enum):
                     field_value = field_value.value
-                return "" if field_value is None else redact_declared(str(url_of(field_value)))
+                return "" if field_value is None else redact_urls_in(str(url_of(field_value)))
             except Exception:  # noqa: BLE001 - the value's methods can raise anything
                 return ""
 

@@ -9,7 +9,7 @@ The rules are:
     log handler may export them.
 *   The same names are masked as keys inside another field's mappings and lists.
 *   A URL is redacted, except in baggage, which another service needs unchanged.
-*   The secrets of an undeclared field are masked, except in baggage. See `export_redactor`.
+*   Secrets are masked, except in baggage.
 """
 
 from __future__ import annotations
@@ -157,13 +157,18 @@ class BoundRules:
 
     def _redact_field(self, name: str, value: object) -> object:
         """Mask a field's secrets. An object isn't read, because that could run a query."""
-        if self.is_declared(name):
-            return value
-        if self.redactor.masks(name, value):
+        is_declared = self.is_declared(name)
+        if not is_declared and self.redactor.masks(name, value):
+            return REDACTED
+        is_public = name in self._policy.public_context
+        if is_declared and not is_public and self.redactor.masks_declared(name, value):
             return REDACTED
         if type(value) is str:
-            redacted = self.redactor.message(value)
+            redact = self.redactor.values.declared_text if is_declared else self.redactor.message
+            redacted = redact(value)
             return value if redacted == value else redacted
+        if is_declared and issubclass(type(value), str | bytes):
+            return value  # such as a member of an enumeration
         if not issubclass(type(value), (str, *_CONTAINER_TYPES)):
             return value
         simplified = self.redactor.values.simplify(value)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from heliograph._secret_patterns import text as patterns
-from heliograph._secret_patterns.scanner import is_secret_field, redact_items, redact_text
+from heliograph._secret_patterns.scanner import SecretScanner, is_secret_field, redact_text
 from heliograph._secret_patterns.urls import HTTP_ROUTE, redacted_urls
 from heliograph.catalog._model import Document, EventSpec
 from heliograph.catalog._redaction.secret_routes import SecretRoutes
@@ -75,7 +75,9 @@ class DisplayRedactor:
             return self.text(value)
         if isinstance(value, dict):
             return self.attributes(value)
-        return redact_items(value, self._redact_value) if isinstance(value, list) else value
+        if isinstance(value, list):
+            return SecretScanner(self._sensitive_names).items(value, self._redact_value)
+        return value
 
 
 def sensitive_attributes(catalog: Catalog) -> frozenset[str]:

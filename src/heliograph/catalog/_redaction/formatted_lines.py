@@ -3,23 +3,29 @@
 
 from __future__ import annotations
 
-import json
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
-from heliograph._secret_patterns.scanner import (
-    is_secret_field,
-    redact_items,
-    redact_printed_fields,
-    redact_text,
-)
+from heliograph._secret_patterns.json_text import is_json, redact_json
+from heliograph._secret_patterns.named_values import mask_printed_fields
+from heliograph._secret_patterns.scanner import SecretScanner, redact_text
+from heliograph._secret_patterns.text import strip_colors
 from heliograph._secret_patterns.urls import REDACTED
 from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.catalog._redaction.text_masking import escaped_forms, replace_text
 
 # Deeper containers are only redacted as text.
 _MAX_DEPTH: Final = 4
+
+
+class _PrintedFieldScanner(SecretScanner):
+    """Also masks whole values in text that is known to print a record's fields."""
+
+    def text(self, text: str) -> str:
+        uncolored = strip_colors(text)
+        masked = mask_printed_fields(uncolored, self.keys)
+        return redact_text(text if masked == uncolored else masked)
 
 
 def is_hidden(name: str, value: object) -> bool:
@@ -38,29 +44,11 @@ def mask_formatted_fields(line: str, fields: object) -> str:
 
 def mask_rendered_line(text: str) -> str:
     """Mask JSON by its keys, so that it stays valid, and anything else by the rules for text."""
-    redactor = current_redactor().values
-    if not redactor.finds_secrets:
-        return redactor.text(text)
-    names = redactor.keys
-    try:
-        parsed = json.loads(text)
-        masked = _mask_json(parsed, names)
-        return text if masked == parsed else json.dumps(masked, ensure_ascii=text.isascii())
-    except ValueError, RecursionError:
-        return redact_printed_fields(text, names)
-
-
-def _mask_json(value: object, names: frozenset[str]) -> object:
-    if isinstance(value, dict):
-        return {
-            redact_text(key): (
-                REDACTED if key in names or is_secret_field(key, item) else _mask_json(item, names)
-            )
-            for key, item in value.items()
-        }
-    if isinstance(value, list):
-        return redact_items(value, lambda item: _mask_json(item, names))
-    return redact_printed_fields(value, names) if isinstance(value, str) else value
+    scanner = current_redactor().values
+    if not scanner.finds_secrets:
+        return scanner.text(text)
+    scanner = _PrintedFieldScanner(scanner.keys)
+    return redact_json(text, scanner) if is_json(text) else scanner.text(text)
 
 
 def _find_replacements(

@@ -11,14 +11,15 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum
 from functools import partial
+from string.templatelib import Template
 from traceback import StackSummary
 from typing import Any, Final
 
-from heliograph import Error
+from heliograph._core.policy import record
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._plain import STRINGIFIED_TYPES, WIDE, Plain
-from heliograph._secret_patterns.truncation import SCAN_MARGIN
-from heliograph._secret_patterns.urls import REDACTED, redact_declared
+from heliograph._secret_patterns.truncation import SCAN_MARGIN, redact_and_truncate
+from heliograph._secret_patterns.urls import REDACTED
 from heliograph._util.tracebacks import format_traceback
 from heliograph.catalog._mapping.exported import REPORTS
 from heliograph.catalog._redaction.bound_rules import RuleCache
@@ -33,7 +34,7 @@ from heliograph.catalog._redaction.text_masking import mask_texts
 _SCALAR_TYPES: Final = frozenset({str, int, float, bool, type(None)})
 _TEXT_TYPES: Final = (str, bytes, Enum, *STRINGIFIED_TYPES)
 _STANDARD_KEYS: Final = frozenset({SPAN_CONTEXT, "duration", "monotonic_time", "system_time"})
-_MAX_SCANNED_LENGTH: Final = WIDE.text + SCAN_MARGIN
+_MAX_KEPT_LENGTH: Final = WIDE.text + SCAN_MARGIN  # the handler truncates it, and marks that
 
 
 class HandlerRedactor:
@@ -71,6 +72,7 @@ class HandlerRedactor:
         hidden: Collection[str],
         quoted: Sequence[str] = (),
         *,
+        public: Collection[str] = (),
         messages: bool = True,
     ) -> Mapping[str, Any]:
         """Redact an event's measurements or metadata.
@@ -80,6 +82,7 @@ class HandlerRedactor:
             declared: The keys that the event's catalog declares.
             hidden: The keys that the handler omits, whose values needn't be read.
             quoted: The result of `quoted_values`.
+            public: The declared keys that are harmless despite a name such as `password`.
             messages: Whether the handler shows the messages of exceptions.
         """
         try:
@@ -93,21 +96,23 @@ class HandlerRedactor:
                 continue
             is_declared = key in declared or rules.is_declared(key)
             name = key if type(key) is str else str(redactor.values.simplify(key))
-            if not is_declared and redactor.masks(name, value):
+            masks = redactor.masks_declared if is_declared else redactor.masks
+            is_public = key in (public if key in declared else record.policy.public_context)
+            redact = redactor.values.declared_text if is_declared else redactor.message
+            if not (is_declared and is_public) and masks(name, value):
                 redacted[key] = REDACTED
             elif type(value) is str:
-                head = value[:_MAX_SCANNED_LENGTH]
-                text = redact_declared(head) if is_declared else redactor.message(head)
-                if text != head:
+                text = redact_and_truncate(value, _MAX_KEPT_LENGTH, redact)
+                if text != value[:_MAX_KEPT_LENGTH]:
                     redacted[key] = text
             elif type(value) not in _SCALAR_TYPES and type(value) is not StackSummary:
                 simplified = redactor.values.simplify(value, messages=messages)
                 masked = _map_strings(simplified, partial(mask_texts, sensitive=quoted))
-                if is_declared and _is_data(value, simplified):
-                    masked = _map_strings(redactor.declared_values.value(masked), redact_declared)
-                else:
+                if is_declared and issubclass(type(value), _TEXT_TYPES):
+                    masked = _map_strings(redactor.sensitive_values.value(masked), redact)
+                else:  # no catalog can vouch for a container's contents, an error or a `repr`
                     masked = _map_strings(redactor.values.value(masked), redactor.message)
-                if masked != simplified:
+                if masked != simplified or type(value) is Template:
                     redacted[key] = masked
         observations.report()
         return redacted
@@ -118,13 +123,6 @@ class HandlerRedactor:
         masked = mask_texts(text, sensitive_texts(exception))
         redacted: str = self._get_rules().redactor.message(masked)
         return None if redacted == text else redacted
-
-
-def _is_data(value: object, simplified: Plain) -> bool:
-    """Return False for an error or an object's `repr`, whose text no catalog can vouch for."""
-    if isinstance(simplified, str):
-        return issubclass(type(value), _TEXT_TYPES)
-    return type(value) is not Error and not any(True for _ in find_exceptions([value]))
 
 
 def _map_strings(value: Plain, redact: Callable[[str], str]) -> Plain:

@@ -34,11 +34,11 @@ class SecretRoutes:
 
     def redact(self, text: str) -> str:
         """Redact the secret segments of the paths that match a remembered route."""
-        return _PATH_IN_TEXT.sub(self._redact_path, text) if self._templates else text
+        return urls.substitute(_PATH_IN_TEXT, self._redact_path, text) if self._templates else text
 
     def _redact_path(self, match: re.Match[str]) -> str:
         path = match[0].rstrip(".,:;)]\\")  # punctuation of the surrounding sentence
-        if path.endswith(".py") or any(map(_ROUTE_PLACEHOLDER.search, path.split("/"))):
+        if path.endswith(".py") or "/:" in path or _ROUTE_PLACEHOLDER.search(path):
             return match[0]  # a frame of a stack trace, or the route itself
         suffix = match[0][len(path) :]
         for template in self._templates:

@@ -11,6 +11,9 @@ from typing import Final
 from heliograph._secret_patterns.urls import REDACTED
 from heliograph._util.lazy_patterns import lazy_pattern
 
+UNMASKED_ATTRIBUTES: Final = ("code.", "exception.type")
+"""The prefixes of locations and classes. Masking a part of one would reveal the value."""
+
 _START_LENGTH: Final = 128  # characters of a string that identify a truncated copy
 _MAX_TEXTS: Final = 1000  # each one takes a pass over the text; beyond that, only frames remain
 # A shorter text is only replaced as a whole word, because it would match parts of unrelated ones.

@@ -127,7 +127,7 @@ class _MaskingSdkSpan(SdkSpan):
 
     def add_event(self, name: str, attributes: Any = None, timestamp: int | None = None) -> None:
         redactor = current_redactor()
-        super().add_event(redactor.message(name), redactor.attributes(attributes), timestamp)
+        super().add_event(redactor.body(name), redactor.attributes(attributes), timestamp)
 
     def set_status(self, status: Status | StatusCode, description: str | None = None) -> None:
         masked = masked_status(status, description, self._sensitive_texts)

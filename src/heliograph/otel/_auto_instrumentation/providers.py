@@ -327,15 +327,18 @@ def _coerce_fields(record: Any) -> None:
         record.attributes = {coerce_name(key): value for key, value in record.attributes.items()}
 
 
+def _max_length_of(log_record: ReadWriteLogRecord) -> int | None:
+    limits = log_record.limits  # the first name is missing before SDK 1.45
+    return getattr(limits, "max_log_record_attribute_length", limits.max_attribute_length)
+
+
 def _redact_attributes(log_record: ReadWriteLogRecord) -> None:
     """Redact a record's URLs, and omit its sensitive keys, as for a `logging` record's fields."""
     record = log_record.log_record
     attributes = record.attributes or {}
-    limits = log_record.limits
-    max_length = getattr(limits, "max_log_record_attribute_length", limits.max_attribute_length)
-    urls = redacted_sdk_urls(attributes, max_length)  # the first name is missing before SDK 1.45
+    urls = redacted_sdk_urls(attributes, _max_length_of(log_record))
     redactor = current_redactor()
-    sensitive = redactor.values.keys.intersection(attributes) - redactor.exempt
+    sensitive = redactor.values.keys.intersection(attributes) - redactor.declared
     if urls or sensitive:
         record.attributes = without_attributes({**attributes, **urls}, sensitive)
 
@@ -361,6 +364,8 @@ class _QueueingLogProcessor(LogRecordProcessor):
         if sensitive := sensitive_texts(exception):
             record.body = masked_value(record.body, sensitive)
             record.attributes = masked_attributes(record.attributes, sensitive)
+        if (max_length := _max_length_of(log_record)) is not None:
+            record.body = current_redactor().body(record.body, max_length)
         if ever_bound:
             record.attributes = self.bound.add(dict(record.attributes or {}))
         if not PROCESS_INITIALIZED[0]:

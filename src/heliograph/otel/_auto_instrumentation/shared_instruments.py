@@ -44,6 +44,7 @@ from opentelemetry.sdk.metrics import (
 
 from heliograph._util.forks.threads import is_starting_subprocess
 from heliograph.catalog._metric_defaults import DEFAULT_BUCKETS
+from heliograph.catalog._redaction.export_redactor import redact_tags
 from heliograph.catalog._units import same_family
 from heliograph.metrics import Aggregate
 from heliograph.metrics._aggregate import instrument_of
@@ -263,7 +264,7 @@ def _numeric_only(name: str, callback: Any) -> Any:
                         key: tuple(item) if isinstance(item, list) else item
                         for key, item in attributes.items()
                     }
-                yield Observation(value, attributes, observation.context)
+                yield Observation(value, redact_tags(attributes), observation.context)
 
     return observe
 
@@ -369,7 +370,11 @@ class SharedInstruments:
     def _connect(self, instrument: Any, bounds: Sequence[float] | None) -> None:
         method = _recording_method(instrument)
         # Replace the method in one step, so that no concurrent value goes to the SDK instead.
-        if (replacement := self._create_method(instrument, bounds)) is None:
+        replacement = self._create_method(instrument, bounds)
+        is_exported = self._aggregate is not None and not isinstance(instrument, _OBSERVABLES)
+        if replacement is None and is_exported:  # the SDK aggregates it, and redacts nothing
+            replacement = _with_redacted_tags(_sdk_method(instrument))
+        if replacement is None:
             vars(instrument).pop(method, None)
         else:
             setattr(instrument, method, replacement)
@@ -511,6 +516,13 @@ def _is_for_sdk(instrument: Any, workers: bool) -> bool:
             _HOST_NAMESPACES
         )
     return isinstance(instrument, _OBSERVABLES) or bool(instrument.instrumentation_scope.attributes)
+
+
+def _with_redacted_tags(record: Record) -> Record:
+    def record_redacted(amount: float, attributes: Any = None, context: Any = None) -> None:
+        record(amount, redact_tags(attributes), context)
+
+    return record_redacted
 
 
 def _without_host_labels(record: Record) -> Record:

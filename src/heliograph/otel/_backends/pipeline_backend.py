@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 from opentelemetry.sdk.resources import SERVICE_NAME
 
 from heliograph.catalog import Catalog
+from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.otel._auto_instrumentation.missing_instrumentations import warn_missing_packages
 from heliograph.otel._backends.backend import Backend
 from heliograph.otel._backends.pipeline_metrics import PipelineMetrics
@@ -75,6 +76,7 @@ class PipelineBackend(Backend):
                 self.pipeline.log_processors,
                 standby=not settings.auto_instrument,  # which lets the application add processors
             )
+        observations.max_length = max(observations.max_length, *_length_limits(settings))
         if "logs" in settings.destinations:
             parts.logs = parts.log_bridge_factory()(
                 own=_log_destination(self.pipeline, settings, parts.demand),
@@ -214,6 +216,18 @@ def _span_destination(
     )
 
 
+def _length_limits(settings: Settings) -> list[int]:
+    """Return each length limit that the settings have for a string."""
+    limits = [
+        settings.span_limits.max_attribute_length,
+        settings.span_limits.max_span_attribute_length,
+        settings.log_limits.max_log_record_attribute_length,
+    ]
+    for own_limits in settings.attribute_limits.values():
+        limits += [own_limits.text, own_limits.stacktrace]
+    return [limit for limit in limits if isinstance(limit, int)]
+
+
 def _create_library_export(
     parts: BridgeParts,
     pipeline: Pipeline,
@@ -231,8 +245,11 @@ def _create_library_export(
         records = LoggingRecords(
             _log_destination(pipeline, settings, parts.demand),
             settings.attribute_limits["logs"],
-            # The environment's length limits apply to attributes, but not to a record's body.
-            (options.attribute_limits or AttributeLimits()).stacktrace,
+            # The environment can only raise this limit, which is already low for a message.
+            max(
+                settings.attribute_limits["logs"].stacktrace,
+                (options.attribute_limits or AttributeLimits()).stacktrace,
+            ),
             parts.catalog.events,
             parts.logs.counts,
             bound,

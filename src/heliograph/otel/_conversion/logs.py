@@ -156,7 +156,7 @@ def run_log_processors(
         redactor = current_redactor()
         inner = record.log_record
         if type(inner) is not EventLogRecord:
-            inner.body = redactor.message(inner.body)
+            inner.body = redactor.body(inner.body)
         attributes: Any = inner.attributes or {}
         attributes.update(redactor.attributes(attributes))
     for process in processors:

@@ -133,7 +133,7 @@ def _span(span: Any, redactor: ExportRedactor, fields: _AttributeEncoder) -> byt
     else:
         context, parent, status = span.context, span.parent, span.status
         state = _trace_state(context)
-        description = redactor.message(status.description)
+        description = redactor.body(status.description)
         tail = _rare_span_fields(span, redactor, fields) + _status(status.status_code, description)
         tail += _flags(16, _remote_flags(parent))
     start = span.start_time
@@ -182,7 +182,7 @@ def _event(event: Any, redactor: ExportRedactor, fields: _AttributeEncoder) -> b
     return b"".join(
         (
             fixed64_field(1, event.timestamp),
-            string_field(2, redactor.message(event.name)),
+            string_field(2, redactor.body(event.name)),
             fields.encode(3, event.attributes),
             varint_field(4, event.dropped_attributes),
         )
@@ -204,7 +204,7 @@ def _log_record(
     item: ReadableLogRecord, redactor: ExportRedactor, fields: _AttributeEncoder
 ) -> bytes:
     record = item.log_record
-    body = record.body if type(record) is EventLogRecord else redactor.message(record.body)
+    body = record.body if type(record) is EventLogRecord else redactor.body(record.body)
     encoded_body = _value(body)
     time = record.timestamp
     observed_time = record.observed_timestamp
@@ -283,7 +283,7 @@ class _AttributeEncoder:
     def __init__(self, redactor: ExportRedactor | None = None) -> None:
         # This is a closure, because it is faster than a method for the values that aren't cached.
         def pair(number: int, key: str, value: Any) -> bytes:
-            if redactor is not None and key not in redactor.exempt:
+            if redactor is not None:
                 value = redactor.attribute(key, value)
             encoded = _value(value)
             return _pair_header(number, key, len(encoded)) + encoded

@@ -5,8 +5,7 @@
 applies that mapping to values. A value of the wrong type is converted if the conversion is
 lossless, serialized if the attribute is a string, and omitted otherwise. Integers that exceed
 OTLP's 64 bits become strings. Strings and arrays that exceed their limit are truncated and listed
-in the `heliograph.truncated` attribute. Secrets are redacted in URLs, in exceptions, in an object
-that is serialized for a `string` field, and in undeclared values.
+in the `heliograph.truncated` attribute. Values are redacted first; see `catalog._redaction`.
 """
 
 from __future__ import annotations
@@ -16,19 +15,17 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeAlias
 
-from heliograph import Error
 from heliograph._plain import Limits as PlainLimits
 from heliograph._plain import number_of, plain, text_of, unwrapped
-from heliograph._secret_patterns.scanner import mask_keys
-from heliograph._secret_patterns.truncation import SCAN_MARGIN, without_cut_url
+from heliograph._secret_patterns.scanner import mask_keys, may_change_declared
+from heliograph._secret_patterns.truncation import SCAN_MARGIN, redact_and_truncate
 from heliograph._secret_patterns.urls import (
     HTTP_ROUTE,
     URL_ATTRIBUTES,
-    redact_declared,
     redacted_urls,
     url_of,
 )
@@ -36,6 +33,7 @@ from heliograph._util.public_classes import set_module
 from heliograph.catalog._mapping.exported import TRUNCATED, Attribute, AttributeType
 from heliograph.catalog._model import EventSpec, Use
 from heliograph.catalog._redaction.bound_rules import current_redactor
+from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.otel._recording.declared_keys import DeclaredKeys
 from heliograph.otel._recording.exceptions import encodable
 from heliograph.otel._recording.omitted_values import OmittedValues, problem_of
@@ -74,6 +72,10 @@ class AttributeLimits:
 
 class _ConversionError(Exception):
     """Raised when a value can't be converted to its attribute's type."""
+
+
+class WithheldError(Exception):
+    """Raised instead of converting the value of a declared field that is presumed to be secret."""
 
 
 class _FieldMapping(NamedTuple):
@@ -149,7 +151,7 @@ class Extractor:
             value = values[key]
             # Most values need no conversion, and checking that here saves two calls for each.
             if type(value) is plain_type and (
-                len(value) <= max_length and value.isascii() and "://" not in value
+                len(value) <= max_length and value.isascii() and not may_change_declared(value)
                 if plain_type is str
                 else _INT64_MIN <= value < _INT64_LIMIT  # also false for NaN and infinity
             ):
@@ -179,6 +181,8 @@ class Extractor:
         name = mapping.attribute.name
         try:
             attributes[name], truncated = mapping.convert(value, self._limits)
+        except WithheldError:
+            return
         except Exception:  # noqa: BLE001 - the value's methods can raise anything
             self._report_omitted(mapping, value)
             return
@@ -208,8 +212,7 @@ def truncate_message(text: str, max_length: int) -> str:
     """Truncate a message after redacting it, since the encoder may not recognize a cut secret."""
     if len(text) <= max_length:
         return text
-    redacted: str = current_redactor().message(without_cut_url(text, max_length + SCAN_MARGIN))
-    return redacted[:max_length]
+    return redact_and_truncate(text, max_length, current_redactor().message)
 
 
 def mark_truncated(attributes: Attributes, name: str) -> None:
@@ -296,29 +299,29 @@ _Convert: TypeAlias = Callable[[object, AttributeLimits], tuple[Any, bool]]
 def converter(attribute: Attribute) -> _Convert:
     """Return a function that converts a value for `attribute` and reports any truncation."""
     declared: AttributeType = attribute.type
-    field = attribute.field
-    source = field.type.removesuffix("[]") if field is not None else "any"
     item = declared.removesuffix("[]")
-    convert = _to_declared_any if source in {"map", "any"} and item == declared else _SCALARS[item]
+    convert = _SCALARS[item]
+    if attribute.field is not None and current_redactor().omits(attribute.field):
+        return partial(_withhold, attribute.field.key)
     if attribute.name in URL_ATTRIBUTES and item == "string":
         convert = _redacting(attribute.name, convert)
     return convert if item == declared else _array_converter(convert)
 
 
+def _withhold(key: str, _value: object, _limits: AttributeLimits) -> NoReturn:
+    observations.note_credential(key)
+    raise WithheldError
+
+
 def _to_declared_string(value: object, limits: AttributeLimits) -> tuple[str, bool]:
-    """Convert a `string` field's value. An object's contents are undeclared, and so redacted."""
-    scalar = unwrapped(value)
-    if isinstance(scalar, (str, bytes, bytearray, memoryview)) or text_of(scalar) is not None:
-        return _to_declared_any(value, limits)  # that includes enum members, paths and UUIDs
-    return _serialize_redacted(value, limits, current_redactor().message)
-
-
-def _to_declared_any(value: object, limits: AttributeLimits) -> tuple[str, bool]:
+    """Convert a field's value to text. No catalog declares the contents of an object."""
+    redactor = current_redactor()
     if isinstance(value, str) and len(value) <= limits.text:
-        return _to_string(redact_declared(str.__str__(value)), limits)
-    if isinstance(value, Error):
-        return _serialize_redacted(value, limits, current_redactor().message)
-    return _serialize_redacted(value, limits, redact_declared)
+        return _to_string(redactor.values.declared_text(str.__str__(value)), limits)
+    scalar = unwrapped(value)
+    is_text = isinstance(scalar, (str, *_BYTES_TYPES)) or text_of(scalar) is not None
+    redact = redactor.values.declared_text if is_text else redactor.message
+    return _serialize_redacted(value, limits, redact)
 
 
 def _serialize_redacted(
@@ -326,13 +329,13 @@ def _serialize_redacted(
 ) -> tuple[str, bool]:
     """Serialize a value, and redact it before truncation can make a secret unrecognizable."""
     text, truncated = _serialize(value, _scan_limits(limits))
-    text = redact(without_cut_url(text, _scan_limits(limits).text))
+    text = redact_and_truncate(text, limits.text + 1, redact)
     return text[: limits.text], truncated or len(text) > limits.text
 
 
 @lru_cache(16)
 def _scan_limits(limits: AttributeLimits) -> AttributeLimits:
-    return replace(limits, text=limits.text + SCAN_MARGIN)
+    return replace(limits, text=limits.text + 1 + SCAN_MARGIN)  # one more reveals a truncation
 
 
 def _redacting(name: str, convert: _Convert) -> _Convert:
@@ -377,11 +380,11 @@ def _array_converter(convert: _Convert) -> _Convert:
 
 
 def _are_short_strings(items: Sequence[Any], limits: AttributeLimits) -> bool:
-    """Return whether all items are short ASCII strings without a URL, which is the common case."""
+    """Return whether all items are short ASCII strings that need no redaction, as most are."""
     if len(items) > limits.items or set(map(type, items)) != {str}:
         return False
     joined = "".join(items)
-    return joined.isascii() and len(joined) <= limits.text and "://" not in joined
+    return joined.isascii() and len(joined) <= limits.text and not may_change_declared(joined)
 
 
 def _to_string(value: object, limits: AttributeLimits) -> tuple[str, bool]:
@@ -412,6 +415,7 @@ def _serialize(value: object, limits: AttributeLimits) -> tuple[str, bool]:
         decode=redactor.values.decode,
         rewrite_message=redactor.message,
         rewrite_record=redactor.values.label_record,
+        render_template=redactor.values.render,
     )
     simplified = plain(value, bounds, messages=limits.messages)
     if isinstance(simplified, str):
@@ -420,7 +424,7 @@ def _serialize(value: object, limits: AttributeLimits) -> tuple[str, bool]:
         masked = mask_keys(simplified, redactor.values.keys)
         text = json.dumps(masked, sort_keys=True, ensure_ascii=False, allow_nan=False)
     if redactor.values.keys:  # an object's `repr` may print them
-        text = redactor.declared_values.text(text)
+        text = redactor.sensitive_values.text(text)
     return text[: limits.text], len(text) > limits.text
 
 

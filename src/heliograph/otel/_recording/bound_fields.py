@@ -25,6 +25,7 @@ from heliograph.catalog._redaction.lazy_values import INERT_TYPES, is_reading, r
 from heliograph.otel._recording.attributes import (
     AttributeLimits,
     Attributes,
+    WithheldError,
     convert_undeclared,
     converter,
     mark_truncated,
@@ -153,6 +154,8 @@ class BoundFields:
                 return
             if truncated:
                 mark_truncated(attributes, attribute)
+        except WithheldError:
+            return
         except Exception:  # noqa: BLE001 - the value's methods can raise anything
             if field is not None:
                 self._unfit.note(f"bound field {name}", problem_of(value, field.type))

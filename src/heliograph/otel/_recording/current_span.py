@@ -10,6 +10,7 @@ predecessor instead, which keeps parents correct without detaching a foreign tok
 
 from __future__ import annotations
 
+import sys
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from contextvars import Token
@@ -52,6 +53,7 @@ SAMPLED: Final = int(TraceFlags.SAMPLED)
 RANDOM: Final = int(TraceFlags.RANDOM_TRACE_ID)
 KNOWN_FLAGS: Final = SAMPLED | RANDOM
 UNSET: Final = Status()
+_NO_LIMIT: Final = sys.maxsize  # the application's own provider applies its length limits
 """The default span status."""
 EMPTY_CONTEXT: Final = Context()
 TRACE_FLAGS: Final = tuple(TraceFlags(bits) for bits in range(KNOWN_FLAGS + 1))
@@ -319,18 +321,20 @@ class ProviderSpan(ContextSpan):
 
     def set_attributes(self, attributes: Mapping[str, Any]) -> None:
         """Set attributes of the inner span."""
-        self.inner.set_attributes(redacted_attributes(attributes))
+        self.inner.set_attributes(redacted_attributes(attributes, _NO_LIMIT))
 
     def add_event(
         self, name: str, attributes: Mapping[str, Any] | None = None, timestamp: int | None = None
     ) -> None:
         """Add an event to the inner span."""
         redactor = current_redactor()
-        self.inner.add_event(redactor.message(name), redactor.attributes(attributes), timestamp)
+        self.inner.add_event(
+            redactor.message(name), redactor.attributes(attributes, _NO_LIMIT), timestamp
+        )
 
     def add_link(self, context: SpanContext, attributes: Mapping[str, Any] | None = None) -> None:
         """Add a link to the inner span."""
-        self.inner.add_link(context, current_redactor().attributes(attributes))
+        self.inner.add_link(context, current_redactor().attributes(attributes, _NO_LIMIT))
 
     def update_name(self, name: str) -> None:
         """Rename the inner span."""
@@ -339,7 +343,7 @@ class ProviderSpan(ContextSpan):
     def set_status(self, status: Status | StatusCode, description: str | None = None) -> None:
         """Set the status of the inner span."""
         masked = masked_status(status, description, self._sensitive_texts)
-        self.inner.set_status(redacted_status(masked))
+        self.inner.set_status(redacted_status(masked, _NO_LIMIT))
 
     def record_exception(
         self,
@@ -350,7 +354,9 @@ class ProviderSpan(ContextSpan):
     ) -> None:
         """Record an exception on the inner span."""
         self._sensitive_texts = sensitive_texts(exception) or self._sensitive_texts
-        attributes = current_redactor().attributes(with_masked_texts(exception, attributes))
+        attributes = current_redactor().attributes(
+            with_masked_texts(exception, attributes), _NO_LIMIT
+        )
         self.inner.record_exception(exception, attributes, timestamp, escaped)
 
     def end(self, end_time: int | None = None) -> None:

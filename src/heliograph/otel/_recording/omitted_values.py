@@ -106,7 +106,7 @@ class OmittedValues:
         is_full = self._reported_secret_count >= _MAX_SECRET_NAMES
         _log.warning(
             "These fields are not exported, because their names suggest a secret: %s. If one is "
-            "harmless, rename it, or declare it in the catalog of its event.%s",
+            "harmless, add its name to HELIOGRAPH_ALLOW_NAMES.%s",
             ", ".join(single_line(shorten(redact_text(name), 100)) for name in new),
             " Further names are not logged." if is_full else "",
         )

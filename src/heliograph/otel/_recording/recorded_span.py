@@ -139,7 +139,7 @@ def _apply_limits(
     """
     try:
         if attributes and max_length is not None:  # as in `OwnSpan.set_attribute`
-            attributes = current_redactor().attributes(attributes)
+            attributes = current_redactor().attributes(attributes, max_length)
         return BoundedAttributes(max_count, attributes, max_value_len=max_length)
     except Exception:  # noqa: BLE001 - `str` of an object may raise anything
         readable_values: dict[str, Any] = {}
@@ -305,8 +305,8 @@ class OwnSpan(SpanIds, ContextSpan):
         else:
             try:
                 # Truncation could make a password unrecognizable.
-                if operation.limits.max_span_attribute_length is not None:
-                    value = current_redactor().attributes({key: value})[key]
+                if (max_length := operation.limits.max_span_attribute_length) is not None:
+                    value = current_redactor().attributes({key: value}, max_length)[key]
                 self._bounded()[key] = value
             except Exception:  # noqa: BLE001 - as in `_apply_limits`
                 _warn_unreadable(key)
@@ -543,7 +543,7 @@ def _redacted_copy(span: Any, redactor: ExportRedactor | None = None) -> Readabl
     observations.routes.remember(route)
     events = [
         SpanEvent(
-            event.name if redactor is None else redactor.message(event.name),
+            event.name if redactor is None else redactor.body(event.name),
             _redact_attributes(event, route, redactor),
             event.timestamp,
         )

@@ -21,7 +21,7 @@ from heliograph import Error, Ok
 from heliograph._core.policy import Policy, record
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._secret_patterns.scanner import is_plain_word
-from heliograph._secret_patterns.truncation import SCAN_MARGIN
+from heliograph._secret_patterns.truncation import SCAN_MARGIN, redact_and_truncate
 from heliograph._secret_patterns.urls import is_secret
 from heliograph._util.class_names import qualified_name
 from heliograph.catalog._inference.naming import NAME, candidates, clean
@@ -222,9 +222,10 @@ class UndeclaredValues(Extractor):
             elif name:
                 remaining -= 1
                 if type(scalar) is str:
-                    text = encodable(scalar[:SCAN_MARGIN])
+                    text = encodable(scalar[: 2 * SCAN_MARGIN])
                     if not is_plain_word(text):  # most are IDs, which don't need the redactor
-                        text = current_redactor().message(text)
+                        redact = current_redactor().message
+                        text = redact_and_truncate(text, self._max_length + 1, redact)
                     attributes[name] = text
                     if len(text) > self._max_length or len(scalar) > SCAN_MARGIN:
                         attributes[name] = text[: self._max_length]

@@ -1,0 +1,128 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The search for secrets takes linear time, and at most ten times the text's size in memory."""
+
+import sys
+import time
+import tracemalloc
+from typing import NamedTuple
+
+import pytest
+
+from heliograph._secret_patterns.scanner import SecretScanner
+from heliograph._secret_patterns.urls import redact_url
+from heliograph.catalog._redaction.display_redactor import DisplayRedactor
+from heliograph.catalog._redaction.formatted_lines import mask_rendered_line
+
+SCANNER = SecretScanner(frozenset({"email"}))
+
+
+def with_known_route(text):
+    redactor = DisplayRedactor()
+    redactor.attributes({"http.route": "/invoices/{token}"})
+    return redactor.text(text)
+
+
+class Text(NamedTuple):
+    """A text in which one unit repeats. Each `#` becomes a different number."""
+
+    start: str
+    unit: str
+    end: str = ""
+    redact: object = SCANNER.text
+
+    def generate(self, length):
+        count = length // len(self.unit.replace("#", "123456"))
+        units = (self.unit.replace("#", str(100_000 + number)) for number in range(count))
+        return self.start + "".join(units) + self.end
+
+
+# Each pattern has one text with a long match, or one with many short matches, or both.
+TEXTS = {
+    "double-quoted value": Text('token="', "a\\\\b", '"'),
+    "single-quoted value": Text("token='", "a\\\\b"),
+    "escaped value": Text('token=\\"', "a\\\\b"),
+    "triple-quoted value": Text('token="""', "a\n"),
+    "unquoted value": Text("token=", "a,b"),
+    "bracketed value": Text("token=[", "'a', "),
+    "header": Text("Cookie: ", "a=b; "),
+    "secret names": Text("", "pwd=# "),
+    "harmless names": Text("", "a#: "),
+    "pairs": Text("", "('a#', 'b') ", "('pwd', 'x')"),
+    "options": Text("", "--a# ", "--pwd x"),
+    "causes": Text("", "token: no a "),
+    "sensitive keys": Text("", "email=# "),
+    "sensitive container": Text("email=[", "a, "),
+    "printed fields": Text("", "pwd=# ", redact=mask_rendered_line),
+    "bearer credentials": Text("", "Bearer ab# "),
+    "JSON Web Tokens": Text("", "eyJab#.a.b "),
+    "prefixed keys": Text("", "sk-abcdefghijklmn# "),
+    "private key": Text("-----BEGIN PRIVATE KEY-----", "a-"),
+    "colors": Text("", "\x1b[1mab"),
+    "logins": Text("", "://a#@ "),
+    "logins with a slash": Text("", "://a:b/c@"),
+    "parameters": Text("", "&sig=#"),
+    "harmless parameters": Text("", "&a#=1"),
+    "one-time link": Text("/reset/", "a1%2B"),
+    "segments of a one-time link": Text("/reset/" + "a1" * 10, "/ab"),
+    "bot tokens": Text("", "/bot#:abcdefghijklmnopqrst"),
+    "known route": Text("/invoices", "/ab", redact=with_known_route),
+    "encoded part": Text("pwd%3D", "a%20b"),
+    "encoded parts": Text("", "/a%20#"),
+    "INSERT without a secret": Text(
+        "INSERT INTO a (b, c) VALUES ", "(#,1.5),", "", SCANNER.statement
+    ),
+    "INSERT with a secret": Text("INSERT INTO a (pwd) VALUES ", "('#'),", "", SCANNER.statement),
+    "INSERT with many columns": Text("INSERT INTO a (", "a#,", "pwd) VALUES ('x')"),
+    "SQL literal": Text("UPDATE a SET pwd = 'x', b = '", "a b", "'", SCANNER.statement),
+    "SQL literal with quotes": Text("UPDATE a SET pwd = ", "'a'", "", SCANNER.statement),
+    "SQL comment": Text("SELECT 1 /* pwd=x ", "a*", "", SCANNER.statement),
+    "SQL in an error": Text("pwd=x\n[SQL: ", "a b\n"),
+    "SQL parameters": Text("", "[parameters: #\n"),
+    "logged parameters": Text("", "[no key] (#\n"),
+    "database errors": Text("", "Failing row contains #\n"),
+    "frames": Text("pwd=x\n", '  File "a"\n'),
+    "source lines": Text('pwd=x\n  File "a"', "\n    b"),
+    "rejected inputs": Text("", "\npwd\n [type=a, input_value=#, input_type=int]"),
+    "t-strings": Text("", "interpolations=(Interpolation(#\n"),
+    "JSON numbers": Text('{"pwd": 1, "a": [', "1,", "1]}"),
+    "JSON containers": Text('{"pwd": [', "[],", "1]}"),
+    "JSON nesting": Text("", '["pwd",'),
+    "JSON keys": Text("{", '"pwd":#,', '"a":1}'),
+    "JSON strings": Text("[", '"a #",', "1]"),
+    "JSON string": Text('["pwd=x', "\\n\\u00e9 ", '"]'),
+    "declared URL": Text("://a:b@c?pwd=", "a'b", redact=SCANNER.declared_text),
+    "declared assignments": Text("", "pwd=# ", redact=SCANNER.declared_text),
+    "URL with a wildcard route": Text("", "/ab", "", lambda url: redact_url(url, "/{token}/*")),
+}
+
+
+def measure_memory(text, length):
+    """Return the search's peak memory, as a multiple of the text's size."""
+    text.redact(text.generate(1000))  # compiles the patterns
+    generated = text.generate(length)
+    tracemalloc.start()
+    try:
+        text.redact(generated)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    return peak / sys.getsizeof(generated)
+
+
+def measure_cpu_seconds(text, length):
+    generated = text.generate(length)
+    started = time.thread_time()
+    text.redact(generated)
+    return time.thread_time() - started
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("name", ["INSERT without a secret", "double-quoted value", "SQL literal"])
+def test_long_match_takes_little_memory(name):
+    assert measure_memory(TEXTS[name], 100_000) < 10
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", TEXTS)
+def test_search_takes_at_most_ten_times_the_texts_size(name):
+    assert measure_memory(TEXTS[name], 1_000_000) < 10
