@@ -8,7 +8,7 @@ from _thread import RLock
 from collections import Counter, deque
 from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import cache, lru_cache, partial
+from functools import partial
 from itertools import count
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeAlias
 
@@ -22,10 +22,7 @@ from heliograph._argument_checks import (
 )
 from heliograph._core import spans
 from heliograph._core.context import with_bound
-from heliograph._core.deferred_handlers import deferred
-from heliograph._core.handlers import BATCH_ATTRIBUTE, METRICS_ID_PREFIX
-from heliograph._core.policy import Policy
-from heliograph._core.policy import record as policy_record
+from heliograph._core.handlers import METRICS_ID_PREFIX, Specialize
 from heliograph._core.protocols import Handler
 from heliograph._util.deferred_types import defer_import
 from heliograph._util.forks.locks import hold_during_fork
@@ -44,14 +41,10 @@ from heliograph.metrics._points import (
     Point,
     Temporality,
 )
-from heliograph.metrics._series.event_functions import (
-    many_observer,
-    observer,
-    source_of,
-    supports_fast_path,
-)
-from heliograph.metrics._series.forwarded_values import ForwardedLastValue, Record, SinkFactory
-from heliograph.metrics._series.redaction import NO_REDACTION, MetricRedaction, find_redaction
+from heliograph.metrics._series.event_functions import source_of, supports_fast_path
+from heliograph.metrics._series.event_handlers import chain, create_handler
+from heliograph.metrics._series.event_shortcuts import ShortcutFactory
+from heliograph.metrics._series.forwarded_values import Record, SinkFactory
 from heliograph.metrics._series.remote_counts import Feed, with_exemplars
 from heliograph.metrics._series.series_table import NumberRead, Table, signature_of
 from heliograph.metrics._series.values_without_events import Record as Recorder
@@ -101,9 +94,9 @@ class Aggregate:
             for metric in aggregate.collect():
                 print(metric.name, metric.points)
 
-    Values are aggregated in the thread that emits the event, under a lock that all metrics of the
-    event share. Memory use depends on the number of series, not on the number of observations.
-    Recording never raises: invalid values are skipped and counted in `skipped`.
+    Values are aggregated in the thread that emits the event. Memory use depends on the number of
+    series, not on the number of observations. Recording never raises: invalid values are skipped
+    and counted in `skipped`.
 
     A forked child starts from zero, because the parent reports the earlier values.
 
@@ -168,6 +161,7 @@ class Aggregate:
         self._skipped_lock = RLock()
         self._warnings = DefinitionWarnings()
         self._attached: dict[Hashable, Hashable] = {}
+        self._specializers: dict[Handler, Specialize] = {}
         self._is_started = False  # even without events, it may hold other libraries' metrics
         self._exemplar = exemplar
         self._identities: set[tuple[str, str]] = set()
@@ -211,13 +205,13 @@ class Aggregate:
             if definition.tagging is None:
                 attributes = [OVERFLOW, WORKER, WORKER_SLOT, *(tag.attribute for tag in table.tags)]
                 self._tags[definition.scope.name, definition.name] = frozenset(attributes)
-        handlers = {
-            event: _create_handler(event, event_tables)
-            for event, event_tables in _by_event(tables).items()
-        }
+        handlers = {}
+        for event, event_tables in _by_event(tables).items():
+            handler = handlers[event] = create_handler(event, event_tables)
+            self._specializers[handler] = ShortcutFactory(event, event_tables)
         for event, removals in _removals_by_event(locations).items():
             remove = partial(self._remove_series, removals)
-            handlers[event] = _chain(remove, handlers[event]) if event in handlers else remove
+            handlers[event] = chain(remove, handlers[event]) if event in handlers else remove
         return handlers
 
     def _remove_series(
@@ -278,7 +272,10 @@ class Aggregate:
                 handler = self.handlers[event]
                 if event not in self._attached:
                     handler_id = (METRICS_ID_PREFIX, self._id, event)
-                    self._telemetry._attach_export(handler_id, check_name(event), handler)
+                    specialize = self._specializers.get(handler)
+                    self._telemetry._attach_export(
+                        handler_id, check_name(event), handler, specialize=specialize
+                    )
                     self._attached[event] = handler_id
 
     def _select_used(self, events: Iterable[NameOrHandle]) -> Iterable[str]:
@@ -327,7 +324,7 @@ class Aggregate:
                     handler_id = (METRICS_ID_PREFIX, self._id, event, len(self.definitions))
                     self._telemetry.attach(handler_id, event, handler, on_failure="keep")
                     self._attached[handler_id] = handler_id
-                handlers[event] = _chain(handlers[event], handler) if event in handlers else handler
+                handlers[event] = chain(handlers[event], handler) if event in handlers else handler
             self.handlers = handlers
             self.definitions = (*self.definitions, *new_definitions)
 
@@ -800,14 +797,6 @@ def attached_to(telemetry: heliograph.Telemetry) -> list[Aggregate]:
     return sorted(aggregates, key=lambda aggregate: aggregate._id)
 
 
-def _chain(first: Handler, second: Handler) -> Handler:
-    def handle(*arguments: Any) -> None:
-        first(*arguments)
-        second(*arguments)
-
-    return handle
-
-
 def _by_event(tables: Iterable[Table]) -> Mapping[str, Sequence[Table]]:
     tables_by_event: dict[str, list[Table]] = {}
     for table in tables:
@@ -837,78 +826,6 @@ def _resolve_temporality(temporality: Temporalities) -> Mapping[OtelInstrument, 
         f"invalid temporality {temporality!r}: expected 'cumulative', 'delta', or a mapping from "
         "counter, updowncounter, gauge and histogram to one of those"
     )
-
-
-def _create_handler(event: str, tables: Sequence[Table]) -> Handler:
-    """Create an event's handler, which merges in bound fields if a metric uses any."""
-    observe = deferred(partial(_create_observer, event, tables))
-    bound_keys = frozenset[str]().union(*[table.definition.bound for table in tables])
-    if not bound_keys:
-        if any(
-            isinstance(aggregator, ForwardedLastValue)
-            for table in tables
-            for aggregator in table.aggregators
-        ):
-            vars(observe)[BATCH_ATTRIBUTE] = _create_batch_observer(event, tables, observe)
-        return observe
-
-    def observe_bound(
-        event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], config: Any
-    ) -> None:
-        observe(event, measurements, with_bound(metadata, bound_keys.__contains__), config)
-
-    return observe_bound
-
-
-def _find_redactions(
-    event: str, tables: Sequence[Table], policy: Policy
-) -> dict[Table, MetricRedaction]:
-    """Return the tables that would reveal a sensitive field, and what each must omit."""
-    redactions = {}
-    for table in tables:
-        definitions = [aggregator.definition for aggregator in table.aggregators]
-        redaction = find_redaction(event, definitions, policy)
-        if redaction != NO_REDACTION:
-            redactions[table] = redaction
-    return redactions
-
-
-def _create_observer(event: str, tables: Sequence[Table], policy: Policy) -> Handler:
-    """Create the function that records an event, without the fields that the policy hides."""
-    redactions = _find_redactions(event, tables, policy)
-    if not redactions:
-        return observer(event, tables)
-
-    def observe_redacted(
-        event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], _config: Any
-    ) -> None:
-        for table, redaction in redactions.items():
-            table.observe(event, measurements, metadata, redaction)
-
-    public_tables = [table for table in tables if table not in redactions]
-    if not public_tables:
-        return observe_redacted
-    return _chain(observer(event, public_tables), observe_redacted)
-
-
-def _create_batch_observer(
-    event: str, tables: Sequence[Table], observe: Handler
-) -> Callable[[str, Sequence[tuple[Any, Any]]], None]:
-    """Create the function that records a batch, one event at a time if a field is hidden."""
-    create_observer = cache(partial(many_observer, event, tables))  # compiling it is slow
-
-    @lru_cache(maxsize=1)
-    def needs_redaction(policy: Policy) -> bool:
-        return bool(_find_redactions(event, tables, policy))
-
-    def observe_batch(event: str, batch: Sequence[tuple[Any, Any]]) -> None:
-        if not needs_redaction(policy_record.policy):
-            create_observer()(event, batch)
-            return
-        for measurements, metadata in batch:
-            observe(event, measurements, metadata, None)
-
-    return observe_batch
 
 
 def instrument_of(definition: Definition) -> OtelInstrument:

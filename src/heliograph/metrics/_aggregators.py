@@ -5,8 +5,8 @@ A row stores one series as a list of numbers, in which each metric of the table 
 multiprocess metrics, the row is also mirrored to cells in shared memory. Cells are 64-bit floats,
 which represent integers exactly up to 2 ** 53.
 
-Each aggregator defines its update logic once, as the source lines that `statements` returns.
-`event_functions` inlines them into the handler that it generates for an event, and
+Each aggregator defines its update logic once, as the source code that `statements` returns.
+`event_functions` inlines them into the functions that it generates for an event, and
 `update_statements` compiles them into a separate function for the slow path. The statements also
 update the cells, if there are any.
 
@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     Name: TypeAlias = Callable[[str, object], str]
     """Registers an object for generated code, and returns a variable name with the given prefix."""
     Hoist: TypeAlias = Callable[[str], str]
-    """Returns an equivalent expression, which may have been evaluated before taking the lock."""
+    """Returns an equivalent expression, which may have been evaluated before the row's lookup."""
     Cells: TypeAlias = memoryview[float]
 
 # Reasons for skipping an observation.
@@ -107,7 +107,7 @@ class Row:
         """By metric index, the start of totals that a collection found empty. Copies share it."""
         self.numbers: list[Any] = numbers
         self.observed: tuple[Sequence[Number | None], int, tuple[int, int], Any] | None = None
-        self.exemplars: dict[tuple[int, int], Observation] = {}
+        self.exemplars: dict[tuple[int, int], Observation] | None = None
         """Histogram exemplars, keyed by the metric's index and the reservoir slot."""
         self.offered: int = 0  # observations offered as exemplars
         self.cells: Any = None  # the shared memory that other processes read, if any
@@ -116,12 +116,12 @@ class Row:
 
     def copy(self) -> Row:
         """Return a snapshot of the row."""
-        # The buckets of an exponential histogram are mutable.
-        numbers = [n.copy() if n.__class__ is ExponentialBuckets else n for n in self.numbers]
+        # The slice reads all numbers at once. The buckets of an exponential histogram are mutable.
+        numbers = [n.copy() if n.__class__ is ExponentialBuckets else n for n in self.numbers[:]]
         copied = Row(self.tags, self.start, numbers)
         copied.late_starts = self.late_starts
         copied.observed = self.observed
-        copied.exemplars = self.exemplars.copy()
+        copied.exemplars = exemplars.copy() if (exemplars := self.exemplars) else None
         return copied
 
     def mark_reported(self, position: int) -> None:
@@ -135,7 +135,7 @@ class Row:
     def reset_exemplars(self) -> None:
         """Reset the exemplars for the next collection interval."""
         self.observed = None
-        self.exemplars = {}
+        self.exemplars = None
         self.offered = 0
 
 
@@ -189,6 +189,8 @@ class Aggregator:
     """Whether each value is forwarded individually, and exported by the recipient."""
     external: bool = False
     """Whether another library aggregates the values and the exemplars."""
+    needs_lock: bool = False
+    """Whether `statements` contain a call, at which CPython may switch threads."""
 
     def __init__(self, definition: Definition, place: int = 0) -> None:
         self.definition: Definition = definition
@@ -282,15 +284,16 @@ class Aggregator:
         return list(cells[self.cell : self.cell + self.own.stop - self.own.start])
 
     def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
-        """Return the source lines that record an observation in a row.
+        """Return the simple statements that record an observation in a row.
 
-        They run under the lock, so they must not call user code. `value` is the expression for the
-        observed value, and `name` registers other objects that the lines use.
+        They are joined into one line, which must not contain a call unless `needs_lock` is set; see
+        `known_rows`. `value` is the expression for the observed value, and `name` registers other
+        objects that the statements use.
         """
         return [accessors.add(0, "1")]
 
-    def cell_statements(self, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
-        """Return additional source lines that only update the shared cells."""
+    def cell_statements(self, hoist: Hoist, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
+        """Return additional statements that only update the shared cells."""
         return []
 
     def has_observations(self, numbers: Sequence[Any]) -> bool:
@@ -390,8 +393,8 @@ class LastValue(_Sum):
     def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002
         return [accessors.set(0, value)]
 
-    def cell_statements(self, value: str, name: Name) -> list[str]:  # noqa: ARG002
-        return [f"cells[{self.cell + 1}] = {name('clock', spans.wall_clock)}()"]
+    def cell_statements(self, hoist: Hoist, value: str, name: Name) -> list[str]:  # noqa: ARG002
+        return [f"cells[{self.cell + 1}] = " + hoist(f"{name('clock', spans.wall_clock)}()")]
 
     def added(self, columns: Iterable[Iterable[Any]]) -> list[Any]:
         return [latest for *_, latest in columns]
@@ -411,12 +414,12 @@ class Distribution(Aggregator):
         self.nonnegative = True
 
     def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:  # noqa: ARG002 - below
-        minimum = self.total + 1
-        maximum = self.total + 2
+        minimum = accessors[self.total + 1]
+        maximum = accessors[self.total + 2]
         return [
             accessors.add(self.total, value),
-            f"if {value} < {accessors[minimum]}: {accessors.set(minimum, value)}",
-            f"if {value} > {accessors[maximum]}: {accessors.set(maximum, value)}",
+            accessors.set(self.total + 1, f"{value} if {value} < (low := {minimum}) else low"),
+            accessors.set(self.total + 2, f"{value} if {value} > (high := {maximum}) else high"),
         ]
 
     def _summarize_numbers(self, numbers: Sequence[Any]) -> tuple[Number, Number, Number]:
@@ -425,19 +428,18 @@ class Distribution(Aggregator):
         return self.export(total), self.export(minimum), self.export(maximum)
 
     def observed(self, row: Row) -> Iterable[Observation]:
-        reservoir = sorted(row.exemplars.items(), key=itemgetter(0))
+        reservoir = sorted((row.exemplars or {}).copy().items(), key=itemgetter(0))
         return [observation for (place, _), observation in reservoir if place == self.place]
 
-    def offer(self, row: Row, observation: Observation) -> None:
-        """Offer an observation to the exemplar reservoir.
+    def exemplar_slot(self, value: str, name: Name, hoist: Hoist) -> str:  # noqa: ARG002 - below
+        """Return the expression for the reservoir slot that an observation replaces, or None."""
+        return f"{name('choose', _choose_uniformly)}(row.offered)"
 
-        This is the specification's simple fixed-size reservoir, which samples uniformly.
-        """
-        slot = row.offered - 1
-        if slot >= _RESERVOIR_SIZE:
-            slot = int(rng.random() * row.offered)
-        if slot < _RESERVOIR_SIZE:
-            row.exemplars[self.place, slot] = observation
+
+def _choose_uniformly(offered: int) -> int | None:
+    """Choose a slot in the specification's simple fixed-size reservoir."""
+    slot = offered - 1 if offered <= _RESERVOIR_SIZE else int(rng.random() * offered)
+    return slot if slot < _RESERVOIR_SIZE else None
 
 
 class _Histogram(Distribution):
@@ -480,13 +482,16 @@ class _Histogram(Distribution):
     def blank(self) -> list[Any]:
         return [*[0] * self.total, 0, inf, -inf]
 
-    def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:
+    def _bucket_expression(self, value: str, name: Name) -> str:
         # This inlines `bucket`, except for floats that have to be converted to the metric's unit.
         index = f"{name('bisect', bisect_left)}({name('bounds', self.integer_bounds)}, {value})"
         if self.times != self.by:
             index += f" if {value}.__class__ is int else {name('bucket', self.bucket)}({value})"
+        return index
+
+    def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:
         return [
-            "bucket = " + accessors.hoist(index),
+            "bucket = " + accessors.hoist(self._bucket_expression(value, name)),
             accessors.add("bucket", "1"),
             *super().statements(accessors, value, name),
         ]
@@ -507,13 +512,15 @@ class _Histogram(Distribution):
         summary = self._summarize_numbers(numbers)
         return HistogramPoint(tags, start, time, sum(counts), *summary, self.bounds, counts)
 
-    def offer(self, row: Row, observation: Observation) -> None:
+    def exemplar_slot(self, value: str, name: Name, hoist: Hoist) -> str:
         # The specification's aligned reservoir keeps the latest observation of each bucket.
-        row.exemplars[self.place, self.bucket(observation[0])] = observation
+        return hoist(self._bucket_expression(value, name))
 
 
 class _Exponential(Distribution):
     """An exponential histogram. The last item of its numbers is an `ExponentialBuckets` object."""
+
+    needs_lock = True
 
     def blank(self) -> list[Any]:
         return [0, inf, -inf, ExponentialBuckets()]
@@ -530,7 +537,7 @@ class _Exponential(Distribution):
         added = f"{accessors[3]}.add({name('export', self.export)}({value}))"
         return [*super().statements(accessors, value, name), added]
 
-    def cell_statements(self, value: str, name: Name) -> list[str]:
+    def cell_statements(self, hoist: Hoist, value: str, name: Name) -> list[str]:  # noqa: ARG002
         return [f"{name('store', self._store)}(numbers, {value}, cells)"]
 
     def _store(self, numbers: Sequence[Any], value: Number, cells: Cells) -> None:

@@ -36,6 +36,10 @@ _CLASSES: Final[Mapping[TagType, type]] = {
     "number": float,
     "bool": bool,
 }
+_MAX_CACHED_ENUMS: Final = 256  # an application may create enums at runtime
+
+STANDARD_ENUMS: Final[set[type]] = set()
+"""The recently seen enums that don't override `value`, so that it equals a member's `_value_`."""
 
 
 class InvalidTagError(Exception):
@@ -109,10 +113,16 @@ def key_component(value: Any, kind: TagType | None) -> object:
     return value if kind is not None else (cls, value)
 
 
-@lru_cache(maxsize=256)
+@lru_cache(maxsize=_MAX_CACHED_ENUMS)
 def _is_standard_enum(cls: type) -> bool:
     """Return whether `cls` is an enum that doesn't override `value`."""
-    return getattr_static(cls, "value", None) is vars(Enum)["value"]
+    if getattr_static(cls, "value", None) is not vars(Enum)["value"]:
+        return False
+    if len(STANDARD_ENUMS) >= _MAX_CACHED_ENUMS:
+        STANDARD_ENUMS.clear()
+        _is_standard_enum.cache_clear()
+    STANDARD_ENUMS.add(cls)
+    return True
 
 
 def key_of(tags: Sequence[Tag], values: Sequence[TagValue | None]) -> tuple[object, ...]:

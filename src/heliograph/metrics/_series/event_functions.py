@@ -1,34 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 """Code generation of a specialized handler that updates all metrics of one event.
 
-The handler reads every value before it changes a row, acquires one lock, and looks up one row per
-table. This fast path only handles events that match their catalog. For anything else, such as a
-missing measurement or a `Decimal`, it falls back to `Table.observe`. For `shop.checkout.stop`, with
-a sum of items split by method and `error.type`, it looks like this:
+The handler reads every value before it changes a row, and looks up one row per table. This fast
+path only handles events that match their catalog. For anything else, such as a missing measurement
+or a `Decimal`, it falls back to `Table.observe`. For a sum of items split by method, it looks like
+this:
 
     def observe(event, measurements, metadata, config):
         try:
             v0 = measurements['items']
-            if not (v0.__class__ is int and 0 <= v0 <= 9223372036854775807):
-                v0 = builtin_2[v0.__class__](v0)
-                if not (v0.__class__ is int and 0 <= v0 <= 9223372036854775807): raise ValueError
+            if not (v0.__class__ is int and 0 <= v0 <= 9223372036854775807): ...
             v1 = metadata.get('method')
-            if not (v1.__class__ is str and v1) and v1 is not None: v1 = part_3(v1, 'string')
-            v2 = (error_4(event, metadata)
-                  if 'result' in metadata and type(metadata['result']) is not ok_5 else None)
+            if not (v1.__class__ is str): ...
         except Exception:
             fallback_0(event, measurements, metadata)
         else:
-            with lock_1:
-                key = (v1, v2,)
-                try: row_0 = rows_6[key]
-                except KeyError: row_0 = find_7(key)
-                numbers = row_0.numbers
-                numbers[0] = numbers[0] + v0
+            try: row = known_6[v1]; numbers = row.numbers; numbers[0] = numbers[0] + v0
+            except KeyError:
+                with lock_1: row = find_7((v1, )); numbers = row.numbers; ...
 
-Generic code takes twice as long, which matters for a gateway with many devices. The code
-avoids calls while it holds the lock, because CPython may switch threads at any call, and all other
-threads would then queue for the lock.
+Generic code takes twice as long, which matters for a gateway with many devices. `known_rows`
+explains why an update is a single line, and needs no lock. `event_shortcuts` derives the functions
+that take a handle's keywords or a span's duration instead of mappings.
 
 Strings from a catalog enter the source only through `repr`, so they can't inject code.
 """
@@ -37,22 +30,32 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from numbers import Integral, Real
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
-from heliograph import Ok
+from heliograph import EMPTY, Ok
+from heliograph._core.policy import Policy, record
 from heliograph.metrics._aggregators import FAILED, Aggregator
+from heliograph.metrics._definitions import Definition, Tag
+from heliograph.metrics._series.known_rows import ARE_LINES_ATOMIC, lookup_expression
 from heliograph.metrics._series.series_table import Table
 from heliograph.metrics._series.update_statements import (
     Names,
     build_function,
+    exemplar_lines,
     function_text,
     indented,
+    tuple_expression,
     update_statements,
 )
-from heliograph.metrics._tag_values import key_component
+from heliograph.metrics._tag_values import STANDARD_ENUMS, key_component
 
 if TYPE_CHECKING:
     from heliograph._core.protocols import Handler
+
+PRECHECK_ATTRIBUTE: Final = "heliograph_precheck"
+"""Attribute under which an exemplar source can offer `(get_context, is_ready)`, to save a call. It
+is not called while `is_ready[0]` is true, and `get_context` is None or returns a false value."""
 
 _ARGUMENTS: Final = "event, measurements, metadata"
 _EVENT_LOOP: Final = "for measurements, metadata in events:"
@@ -71,11 +74,15 @@ class _BuiltinNumberTypes(dict[type, type]):
 _BUILTIN_NUMBER_TYPES: Final = _BuiltinNumberTypes()
 
 
-def observer(event: str, tables: Sequence[Table]) -> Handler:
-    """Create the handler that updates these tables, which share a lock. It never raises."""
-    generator = _HandlerGenerator(event, tables)
-    handler: Handler = build_function(generator.source(), generator.names)
-    return handler
+def observer(
+    event: str, tables: Sequence[Table], guard: tuple[Policy, Handler] | None = None
+) -> FunctionType:
+    """Create the handler that updates these tables, which share a lock. It never raises.
+
+    `guard` has the policy that the handler is for, and the handler to call under any other.
+    """
+    generator = HandlerGenerator(event, tables)
+    return build_function(generator.source(guard), generator.names)
 
 
 def many_observer(
@@ -85,7 +92,7 @@ def many_observer(
 
     The handler takes the event name and a sequence of `(measurements, metadata)` pairs.
     """
-    generator = _HandlerGenerator(event, tables)
+    generator = HandlerGenerator(event, tables)
     source = generator.source_for_many()
     observe: Callable[[str, Sequence[Any]], None] = build_function(source, generator.names)
     return observe
@@ -93,7 +100,7 @@ def many_observer(
 
 def source_of(event: str, tables: Sequence[Table]) -> str:
     """Return the source code that `observer` compiles."""
-    return _HandlerGenerator(event, tables).source()
+    return HandlerGenerator(event, tables).source()
 
 
 def supports_fast_path(table: Table) -> bool:
@@ -107,7 +114,12 @@ def supports_fast_path(table: Table) -> bool:
     )
 
 
-class _HandlerGenerator:
+def bound_keys_of(tables: Sequence[Table]) -> frozenset[str]:
+    """Return the keys of the tables' tags and conditions that may be bound fields."""
+    return frozenset[str]().union(*[table.definition.bound for table in tables])
+
+
+class HandlerGenerator:
     """Generates the source of one handler. `names` holds the objects that the source refers to."""
 
     def __init__(self, event: str, tables: Sequence[Table]) -> None:
@@ -116,26 +128,27 @@ class _HandlerGenerator:
         self._tables = tables
         self._fast_tables = [table for table in tables if supports_fast_path(table)]
         self._slow_tables = [table for table in tables if not supports_fast_path(table)]
+        self._is_missing = "{} is None"
         self._reads: list[str] = []
         self._variables: dict[tuple[str, ...], str] = {}
-        self._locked_lines: list[str] = []
+        self._updates: list[str] = []
         self._unlocked_lines: list[str] = []
         self._pending_lists: list[str] = []
 
-    def source(self) -> str:
-        """Return the source of a factory that binds `names` and returns the handler."""
+    def source(self, guard: tuple[Policy, Handler] | None = None) -> str:
+        """Return the source of the handler. `observer` describes `guard`."""
         body = self._slow_table_lines()
         if self._fast_tables:
-            lock, fallback = self._generate_updates()
-            counted = [f"with {lock}:", *indented(self._locked_lines), *self._unlocked_lines]
-            if self._reads:
-                failed = ["except Exception:", f"    {fallback}"]
-                counted = ["try:", *indented(self._reads), *failed, "else:", *indented(counted)]
-            body += counted
-        return function_text("observe", "event, measurements, metadata, config", body, self.names)
+            updates = self._generate_recording()
+            body += self._after_reads(updates, failed=self._fallback())
+        if guard is not None:
+            policy, otherwise = guard
+            delegation = f"return {self.names('otherwise', otherwise)}({_ARGUMENTS}, config)"
+            body.insert(0, f"if not {self._is_current(policy)}: {delegation}")
+        return function_text("observe", f"{_ARGUMENTS}, config", body)
 
     def source_for_many(self) -> str:
-        """Return the source of the batch handler's factory. It takes the lock once per batch.
+        """Return the source of the batch handler. It takes the lock once per batch.
 
         Values are forwarded after the lock is released, because a sink may block. An event that
         needs the fallback interrupts the batch, so that each series stays in order.
@@ -144,41 +157,87 @@ class _HandlerGenerator:
         if self._slow_tables:
             body += [_EVENT_LOOP, *indented(self._slow_table_lines())]
         if self._fast_tables:
-            lock, fallback = self._generate_updates(many=True)
+            self._generate_updates(many=True)
             update = ["try:", *indented(self._reads or ["pass"]), "except Exception:"]
-            update += ["    finished = False", "    break", *self._locked_lines]
+            update += ["    finished = False", "    break", *self._updates]
             run = [
                 "finished = True",
                 *(f"{pending} = []" for pending in self._pending_lists),
-                f"with {lock}:",
+                f"with {self._lock()}:",
                 *indented([_EVENT_LOOP, *indented(update)]),
                 *self._unlocked_lines,
                 "if finished: break",
-                fallback,
+                self._fallback(),
             ]
             body += ["events = iter(events)", "while True:", *indented(run)]
-        return function_text("observe", "event, events", body, self.names)
+        return function_text("observe", "event, events", body)
 
     def _slow_table_lines(self) -> list[str]:
         return [
             f"{self.names('apart', table.observe)}({_ARGUMENTS})" for table in self._slow_tables
         ]
 
-    def _generate_updates(self, *, many: bool = False) -> tuple[str, str]:
-        """Generate the fast path, and return the name of its lock and the call of its fallback."""
-        name = self.names
+    def _fallback(self) -> str:
+        return f"{self.names('fallback', _create_fallback(self._fast_tables))}({_ARGUMENTS})"
+
+    def _lock(self) -> str:
+        return self.names("lock", self._fast_tables[0].lock)
+
+    def _is_current(self, policy: Policy) -> str:
+        return f"{self.names('record', record)}.policy is {self.names('policy', policy)}"
+
+    def _after_reads(self, lines: Sequence[str], failed: str) -> list[str]:
+        """Return lines that read all values, and then run `lines`, or `failed` if that raises."""
+        reads = ["try:", *indented(self._reads or ["pass"]), "except Exception:", f"    {failed}"]
+        return [*reads, "else:", *indented(lines)]
+
+    def _generate_recording(self) -> list[str]:
+        """Return the lines that record one event, whose values have been read."""
+        self._generate_updates(many=False)
+        needs_lock = not ARE_LINES_ATOMIC or any(
+            aggregator.needs_lock for table in self._fast_tables for aggregator in table.aggregators
+        )
+        if needs_lock:
+            return [f"with {self._lock()}:", *indented(self._updates), *self._unlocked_lines]
+        return [*self._updates, *self._unlocked_lines]
+
+    def _generate_updates(self, *, many: bool) -> None:
+        """Generate the reads and the updates of the fast path."""
         tables = self._fast_tables
-        fallback = name("fallback", _create_fallback(tables))
-        lock = name("lock", tables[0].lock)
         for number, table in enumerate(tables):
             self._generate_table_update(f"row_{number}", table, many=many)
         exemplar = next((table.exemplar for table in tables if table.exemplar), None)
-        if exemplar is not None:
-            self._reads.append(f"span = {name('exemplar', exemplar)}()")
-        return lock, f"{fallback}({_ARGUMENTS})"
+        if exemplar is None:
+            return
+        read = f"span = {self.names('exemplar', exemplar)}()"
+        if precheck := getattr(exemplar, "__dict__", EMPTY).get(PRECHECK_ATTRIBUTE):
+            get_context, is_ready = precheck
+            in_context = f"{self.names('context', get_context)}() or " if get_context else ""
+            read += f" if {in_context}not {self.names('ready', is_ready)}[0] else None"
+        self._reads.append(read)
+
+    # -- The expressions that read an event, which differ in a shortcut ---------------------------
+
+    def _measurement(self, key: str) -> str:
+        return f"measurements[{key!r}]"
+
+    def _tag(self, tag: Tag) -> str:
+        return f"metadata[{tag.key!r}]" if tag.required else f"metadata.get({tag.key!r})"
+
+    def _filtered_fields(self, _definition: Definition) -> str:
+        return "metadata"
+
+    def _error_type(self, table: Table, keys: Sequence[str]) -> str:
+        """Return the variable that holds `error.type`, which the fields with these keys decide."""
+        ok = self.names("ok", Ok)
+        tests = [f"{key!r} in metadata and type(metadata[{key!r}]) is not {ok}" for key in keys]
+        error = f"{self.names('error', table.error)}(event, metadata)"
+        return self._read(f"({error} or '') if {' or '.join(tests)} else ''")
+
+    # -- Reads and updates ------------------------------------------------------------------------
 
     def _skip(self, aggregator: Aggregator) -> str:
-        skip = self._bind_name("skip", self._tables[0].skip)
+        skip = self.names("skip", self._tables[0].skip)
         return f"{skip}({aggregator.definition.name!r}, {FAILED!r})"
 
     def _read(self, source: str, *continuation: str) -> str:
@@ -195,70 +254,62 @@ class _HandlerGenerator:
 
     def _generate_value(self, aggregator: Aggregator) -> str:
         key = aggregator.definition.measurement
-        if key is None:
+        if not isinstance(key, str):  # None, because `supports_fast_path` excludes a function
             return "1"
         is_valid = aggregator.generate_validity_check("{}")
-        builtin = self._bind_name("builtin", _BUILTIN_NUMBER_TYPES)
+        builtin = self.names("builtin", _BUILTIN_NUMBER_TYPES)
         value = self._read(
-            f"measurements[{key!r}]",
+            self._measurement(key),
             f"if not ({is_valid}):",
             f"    {{}} = {builtin}[{{}}.__class__]({{}})",
             f"    if not ({is_valid}): raise ValueError",
         )
         return "1" if aggregator.definition.instrument == "counter" else value
 
-    def _generate_key(self, table: Table) -> str:
-        """Return the expression for the key of a table's row."""
-        parts = []
-        for tag in table.definition.tags:
-            read = f"metadata[{tag.key!r}]" if tag.required else f"metadata.get({tag.key!r})"
-            as_is = ""
-            if tag.type in {None, "string"}:
-                as_is = "not ({}.__class__ is str and {}) and "
-            elif tag.type == "int":
-                as_is = "not ({}.__class__ is int and -2**63 <= {} < 2**63) and "
-            conversion = f"{{}} = {self._bind_name('part', key_component)}({{}}, {tag.type!r})"
-            parts.append(self._read(read, f"if {as_is}{{}} is not None: {conversion}"))
+    def _generate_key(self, table: Table) -> list[str]:
+        """Return the expressions for the parts of a row's key. A missing tag is an empty string."""
+        parts = [self._generate_key_part(tag) for tag in table.definition.tags]
         if table.definition.errors:
             errors = table.definition.errors
             statuses = table.definition.statuses
             sources = (*errors.get(self._event, ()), *statuses.get(self._event, ()))
             cache_key = ("error", repr(sources))
             if cache_key not in self._variables:
-                error = f"{self.names('error', table.error)}(event, metadata)"
-                ok = self._bind_name("ok", Ok)
-                tests = [
-                    f"{key!r} in metadata and type(metadata[{key!r}]) is not {ok}"
-                    for key, _ in sources
-                ]
-                read = f"{error} if {' or '.join(tests)} else None"
-                self._variables[cache_key] = self._read(read) if sources else "None"
+                keys = [key for key, _ in sources]
+                self._variables[cache_key] = self._error_type(table, keys) if keys else "''"
             parts.append(self._variables[cache_key])
-        return f"({''.join(f'{part}, ' for part in parts)})"
+        return parts
 
-    def _bind_name(self, prefix: str, value: object) -> str:
-        for name, bound in self.names.items():
-            if bound is value:
-                return name
-        return self.names(prefix, value)
+    def _generate_key_part(self, tag: Tag) -> str:
+        """Return the variable that holds a tag's `key_component`, with its usual cases inlined."""
+        conversion = f"{self.names('part', key_component)}({{}}, {tag.type!r})"
+        if tag.type in {None, "string"}:
+            is_enum = f"{{}}.__class__ in {self.names('enums', STANDARD_ENUMS)}"
+            is_text = "(text := {}._value_).__class__ is str"
+            conversion = f"text if {is_enum} and {is_text} else {conversion} or ''"
+            is_exact = "{}.__class__ is str"
+        elif tag.type == "int":
+            is_exact = "{}.__class__ is int and (0 <= {} < 2**30 - 1 or -2**63 <= {} < 2**63)"
+        else:
+            is_exact = "False"
+        lines = [f"if not ({is_exact}): {{}} = '' if {self._is_missing} else {conversion}"]
+        return self._read(self._tag(tag), *lines)
 
     def _generate_table_update(self, row: str, table: Table, *, many: bool) -> None:
         name = self.names
         shared = table.mirror is not None
         values = [self._generate_value(aggregator) for aggregator in table.aggregators]
-        rows = name("rows", table.rows)
-        find = name("find", table.find)
-        inside = [
-            f"key = {self._generate_key(table)}",
-            f"try: {row} = {rows}[key]",
-            f"except KeyError: {row} = {find}(key)",
-            f"numbers = {row}.numbers",
-        ]
+        parts = self._generate_key(table)
+        key = tuple_expression(parts)
+        statements = [f"numbers = {row}.numbers"]
         if shared:
-            inside.append(f"cells = {row}.cells")
+            statements.append(f"cells = {row}.cells")
+        inside = []
         after = []
         for aggregator, value in zip(table.aggregators, values, strict=True):
-            inside += update_statements(aggregator, value, name, shared=shared, hoist=self._read)
+            statements += update_statements(
+                aggregator, value, name, shared=shared, hoist=self._read
+            )
             if aggregator.forwards_values and many:
                 pending = f"pending_{len(self._pending_lists)}"
                 self._pending_lists.append(pending)
@@ -270,15 +321,22 @@ class _HandlerGenerator:
                     f"{name('forward', aggregator.forward)}({row}, {value}, measurements)"
                 )
                 after += [f"try: {forward_call}", f"except Exception: {self._skip(aggregator)}"]
+        update = "; ".join(statements)
+        inside[:0] = [
+            f"try: {row} = {lookup_expression(name('known', table.known.index), parts)}; {update}",
+            "except KeyError:",
+            f"    with {self._lock()}: {row} = {name('find', table.find)}({key}); {update}",
+        ]
         if table.exemplar is not None:
-            observed = f"({''.join(f'{value}, ' for value in values)})"
-            sample = name("sample", table.sample)
-            inside.append(f"if span is not None: {sample}({row}, {observed}, span, key)")
+            show = None if table.mirror is None else table.show_exemplar
+            offer = exemplar_lines(table.aggregators, show, values, key, name, self._read)
+            inside += ["if span is not None:", *indented([f"row = {row}", *offer])]
         if table.definition.keep:
-            filter_result = self._read(f"{name('wanted', table.wanted)}(measurements, metadata)")
+            fields = self._filtered_fields(table.definition)
+            filter_result = self._read(f"{name('wanted', table.wanted)}(None, {fields})")
             inside = [f"if {filter_result}:", *indented(inside)]
             after = [f"if {filter_result}:", *indented(after)] if after else []
-        self._locked_lines += inside
+        self._updates += inside
         self._unlocked_lines += after
 
 

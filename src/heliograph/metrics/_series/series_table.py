@@ -18,7 +18,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from heliograph._core import spans
 from heliograph._core.policy import record as policy_record
 from heliograph._secret_patterns.urls import redacted_urls
-from heliograph._util.randomness import rng
 from heliograph.catalog._mapping.outcome import find_failure
 from heliograph.catalog._model import ERROR_TYPE
 from heliograph.catalog._redaction.bound_rules import redact_url_fields
@@ -26,7 +25,6 @@ from heliograph.metrics._aggregators import (
     FAILED,
     INVALID_TAG,
     MISSING,
-    Distribution,
     Row,
     SkipObservation,
     assign_offsets,
@@ -43,9 +41,10 @@ from heliograph.metrics._points import (
 )
 from heliograph.metrics._series.forwarded_values import ExternalHistogram, ForwardedLastValue
 from heliograph.metrics._series.in_flight import InFlightSpans, count_in_flight
+from heliograph.metrics._series.known_rows import KnownRows
 from heliograph.metrics._series.past_totals import AccumulatedDeltas, are_totals_shown
 from heliograph.metrics._series.redaction import NO_REDACTION, MetricRedaction, find_url_fields
-from heliograph.metrics._series.update_statements import updater
+from heliograph.metrics._series.update_statements import sampler, updater
 from heliograph.metrics._tag_values import (
     InvalidTagError,
     as_tag,
@@ -59,7 +58,7 @@ from heliograph.metrics._tag_values import (
 if TYPE_CHECKING:
     from heliograph.metrics._aggregators import Aggregator, Number
     from heliograph.metrics._series.forwarded_values import Record, SinkFactory
-    from heliograph.metrics._series.update_statements import Update
+    from heliograph.metrics._series.update_statements import Sample, Update
     from heliograph.metrics._shared.mirror import Mirror
     from heliograph.metrics._shared.workers import Workers
 
@@ -128,9 +127,6 @@ class Table:
             else:
                 self.aggregators.append(create_aggregator(metric, position))
         self._in_row_order = assign_offsets(self.aggregators)
-        self._histograms = [
-            aggregator for aggregator in self.aggregators if isinstance(aggregator, Distribution)
-        ]
         self.exemplar: Callable[..., tuple[int, int] | None] | None
         self.exemplar = (
             None if all(aggregator.forwards_values for aggregator in self.aggregators) else exemplar
@@ -149,6 +145,7 @@ class Table:
             (*definition.tags, _ERROR_TAG) if definition.errors else definition.tags
         )
         self.rows: dict[tuple[Any, ...], Row] = {}
+        self.known: KnownRows = KnownRows(self.rows)
         self._keys: dict[int, dict[Any, set[tuple[Any, ...]]]] = {}
         """An index for removing series: tag position -> tag value -> row keys."""
         self.overflow: Row | None = None
@@ -165,22 +162,26 @@ class Table:
     # -- Rows; the caller holds the lock ----------------------------------------------------------
 
     def find(self, key: tuple[Any, ...]) -> Row:
-        """Return the row for a key that missed in `rows`, creating it if necessary."""
-        self._adopt_rows()
-        adopted = self.rows.get(key)
-        if adopted is not None:
-            return adopted
-        for part in key:
-            if part.__class__ is str and as_tag(part) != part:
-                # A string that is redacted, truncated or escaped shares the result's row.
-                key = tuple([as_tag(tag) if tag.__class__ is str else tag for tag in key])
-                row = self.rows.get(key)
-                if row is not None:
-                    return row
-                break
-        if len(self.rows) >= self.limit:
-            return self.get_overflow_row()
-        return self._insert(key, self._create_row(self.attributes(key)))
+        """Return the row for a key that missed in `known`, creating it if necessary.
+
+        In this key, a missing tag may also be an empty string.
+        """
+        if self.mirror is not None:
+            self._adopt_rows()
+        row = self.rows.get(key)
+        if row is None:
+            for part in key:
+                if part.__class__ is str and as_tag(part) != part:
+                    # An empty, redacted, truncated or escaped string shares the result's row.
+                    key = tuple([as_tag(tag) if tag.__class__ is str else tag for tag in key])
+                    row = self.rows.get(key)
+                    break
+        if row is None:
+            if len(self.rows) >= self.limit:
+                return self.get_overflow_row()
+            row = self._insert(key, self._create_row(self.attributes(key)))
+        self.known.add(key, row)
+        return row
 
     def _adopt_rows(self) -> None:
         """Adopt the rows of the previous worker in this slot."""
@@ -212,7 +213,7 @@ class Table:
         return tags_of(
             self.tags,
             [
-                None if part is None else convert_tag(part, tag.type)
+                None if part is None or part == "" else convert_tag(part, tag.type)
                 for tag, part in zip(self.tags, parts, strict=True)
             ],
         )
@@ -228,7 +229,7 @@ class Table:
         return self._insert(key, self._create_row(attributes))
 
     def _insert(self, key: tuple[Any, ...], row: Row) -> Row:
-        self.rows[key] = row
+        row = self.rows.setdefault(key, row)  # a signal handler may have just created it too
         for position, keys in self._keys.items():
             keys.setdefault(key[position], set()).add(key)
         return row
@@ -236,7 +237,8 @@ class Table:
     def get_overflow_row(self) -> Row:
         self._has_overflowed = True
         if self.overflow is None:
-            self.overflow = self._create_row({OVERFLOW: True})
+            row = self._create_row({OVERFLOW: True})
+            self.overflow = self.overflow or row  # type: ignore[redundant-expr]  # as in `_insert`
         return self.overflow
 
     def _create_row(self, attributes: Mapping[str, TagValue]) -> Row:
@@ -281,28 +283,19 @@ class Table:
         if span is not None:
             self.sample(row, values, span, tags)
 
-    def sample(
-        self,
-        row: Row,
-        values: Sequence[Number | None],
-        span: tuple[int, int],
-        tags: Any,
+    @cached_property
+    def sample(self) -> Sample:
+        """Offers an observation as an exemplar. It takes the same arguments as `update`."""
+        return sampler(self.aggregators, None if self.mirror is None else self.show_exemplar)
+
+    def show_exemplar(
+        self, row: Row, span: tuple[int, int], values: Sequence[Number | None]
     ) -> None:
-        """Offer an observation as an exemplar; see `update`. `tags` may also be a row key."""
-        if self.mirror is not None:
-            self.mirror.show(row, span, values)
-            return
-        row.offered += 1
-        chosen = rng.random() * row.offered < 1
-        if not chosen and not self._histograms:
-            return
-        rest = spans.wall_clock(), span, tags
-        if chosen:
-            row.observed = (values, *rest)
-        for histogram in self._histograms:
-            value = values[histogram.place]
-            if value is not None:
-                histogram.offer(row, (value, *rest))
+        """Publish an exemplar to the other workers. The caller needn't hold the lock."""
+        with self.lock:
+            # Since its update, the row may have been dropped along with this worker's slot.
+            if self.mirror is not None and self.rows:
+                self.mirror.show(row, span, values)
 
     def add(
         self, aggregator: Aggregator, attributes: Mapping[str, Any], numbers: Sequence[float]
@@ -345,10 +338,11 @@ class Table:
             keys = self._select_keys(tags, values)
             self._note_measured(aggregator, (self.rows[key] for key in keys))
             forward_end = aggregator.prepare_end(self.rows[key] for key in keys)
-            for key in keys:
-                if mirror is None:
-                    self._end_series(key, aggregator)
-                else:
+            with self.known.withdraw(keys):
+                for key in keys:
+                    if mirror is None:
+                        self._end_series(key, aggregator)
+                        continue
                     # A worker can only write to its own slot, so it stores a tombstone there: NaN
                     # with the current time, which supersedes the earlier values of all workers.
                     row = self.rows[key]
@@ -366,12 +360,14 @@ class Table:
         with self.lock:
             if self.past is not None:
                 self.past.remove(tags, values)
-            for key in self._select_keys(tags, values):
-                row = self.rows[key]
-                if is_in_flight and any(row.numbers):
-                    continue  # the end of an open span would make a new series negative
-                final_rows.append(row.copy())
-                self._end_series(key, aggregator)
+            keys = self._select_keys(tags, values)
+            with self.known.withdraw(keys):
+                for key in keys:
+                    row = self.rows[key]
+                    if is_in_flight and any(row.numbers):
+                        continue  # the end of an open span would make a new series negative
+                    final_rows.append(row.copy())
+                    self._end_series(key, aggregator)
             since = self.since if aggregator.definition.monotonic else None
             return self._build_points(aggregator, final_rows, since, spans.now()[1])
 
@@ -426,7 +422,7 @@ class Table:
         return index
 
     def end_one(self, aggregator: Aggregator, attributes: Mapping[str, Any]) -> None:
-        """Remove the series of a last value that has exactly these attributes."""
+        """Remove the series of a directly recorded last value that has these attributes."""
         with self.lock:
             key, _, _ = self.resolve_tags("", attributes)
             if key in self.rows:
@@ -434,7 +430,7 @@ class Table:
 
     def end_all(self, aggregator: Aggregator) -> None:
         """Remove all series of a last value."""
-        with self.lock:
+        with self.lock, self.known.withdraw():
             forward_end = aggregator.prepare_end(self._all_rows())
             for key in [*self.rows]:
                 self._end_series(key, aggregator)
@@ -647,7 +643,7 @@ class Table:
                     }
         since = None
         if any(deltas):
-            with self.lock:
+            with self.lock, self.known.withdraw():
                 since = self.since
                 self.since = time
                 rows = self._all_rows()
@@ -707,9 +703,12 @@ class Table:
         with self.lock:
             unshared = set(self.mirror.unshared_rows)
             lost = [row for row in self._all_rows() if row not in unshared] if is_slot_lost else []
-            for row in [*lost, *unshared] if restarts_unshared else lost:
-                self._restart_totals(row)
-            self.mirror.place(lost)
+            if not lost and not unshared:
+                return
+            with self.known.withdraw():
+                for row in [*lost, *unshared] if restarts_unshared else lost:
+                    self._restart_totals(row)
+                self.mirror.place(lost)
 
     def _restart_totals(self, row: Row) -> None:
         for aggregator in self.aggregators:
@@ -720,7 +719,7 @@ class Table:
 
     def clear(self) -> None:
         """Drop all rows, as in the child of a fork."""
-        with self.lock:
+        with self.lock, self.known.withdraw():
             self.rows.clear()
             self._keys.clear()
             self.overflow = self.since = self.past = None
@@ -747,9 +746,10 @@ class Table:
         for start in range(0, len(rows), _SNAPSHOT_CHUNK_ROWS):
             with self.lock:
                 for row in rows[start : start + _SNAPSHOT_CHUNK_ROWS]:
-                    snapshots.append(row.copy())
+                    snapshot = row.copy()
+                    snapshots.append(snapshot)
                     for total in totals:
-                        if not total.has_observations(row.numbers[total.own]):
+                        if not total.has_observations(snapshot.numbers[total.own]):
                             row.late_starts = {**(row.late_starts or {}), total.place: time + 1}
                     if not looking:
                         row.reset_exemplars()

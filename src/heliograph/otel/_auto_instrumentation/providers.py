@@ -81,6 +81,7 @@ from heliograph.otel._process.hooks import guarded
 from heliograph.otel._recording.attributes import coerce_name, without_attributes
 from heliograph.otel._recording.bound_fields import BoundFields, fields_of_request, is_request
 from heliograph.otel._recording.current_span import SAMPLED
+from heliograph.otel._recording.demand import announce_receiver
 from heliograph.otel._recording.exceptions import masked_attributes, masked_value
 from heliograph.otel._recording.handled_request import HandledRequest
 from heliograph.otel._recording.ids import RandomIds
@@ -187,6 +188,8 @@ class _QueueingSpanProcessor(SynchronousMultiSpanProcessor):
         """Fill a bridge's list with the application's processors, including those added later."""
         processors[:] = self._added
         self._added = processors
+        if processors:
+            announce_receiver()
 
     def take(self, span: Any) -> None:
         """Queue one of heliograph's lightweight spans."""
@@ -204,6 +207,7 @@ class _QueueingSpanProcessor(SynchronousMultiSpanProcessor):
         self._added.append(AddedProcessor(span_processor))
         self.has_user_processors = True
         scrubbers.note_processor("traces", span_processor)
+        announce_receiver()
 
     def on_start(self, span: Span, parent_context: Context | None = None) -> None:
         if is_request(span.kind, span.parent, span.attributes):
@@ -413,6 +417,8 @@ class _LoggerProvider(SdkLoggerProvider):
         self.records.flush = export.flush
         export.log_processors[:] = self.records.added
         self.records.added = export.log_processors
+        if export.log_processors:
+            announce_receiver()
         if export.records is not None:
             export.records.attach()
 
@@ -435,6 +441,7 @@ class _LoggerProvider(SdkLoggerProvider):
             super().add_log_record_processor(added)
             self.records.added.append(added)
             scrubbers.note_processor("logs", log_record_processor)
+            announce_receiver()
 
 
 # -- Metrics ---------------------------------------------------------------------------------------

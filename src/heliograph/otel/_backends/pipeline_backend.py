@@ -74,7 +74,6 @@ class PipelineBackend(Backend):
                 watchers,
                 self.pipeline.span_processors,
                 self.pipeline.log_processors,
-                standby=not settings.auto_instrument,  # which lets the application add processors
             )
         observations.max_length = max(observations.max_length, *_length_limits(settings))
         if "logs" in settings.destinations:

@@ -46,6 +46,7 @@ from heliograph.catalog._metric_defaults import SECONDS
 from heliograph.metrics import Aggregate, Definition, Scope, from_catalog
 from heliograph.metrics._aggregate import instrument_of
 from heliograph.metrics._points import OVERFLOW, Exemplar, TagValue
+from heliograph.metrics._series.event_functions import PRECHECK_ATTRIBUTE
 from heliograph.metrics._series.in_flight import InFlightSpans
 from heliograph.metrics._series.series_table import NumberRead
 from heliograph.otel._process.forks import PROCESS_INITIALIZED, restart_after_fork
@@ -107,6 +108,7 @@ def sampled_span() -> Callable[..., tuple[int, int] | None]:
             cache = (context, ids)
         return ids
 
+    vars(sampled)[PRECHECK_ATTRIBUTE] = current, is_initialized
     return sampled
 
 
@@ -114,6 +116,9 @@ def never_sampled(_context: Context | None = None) -> None:
     """Return None. This is the exemplar source for `Aggregate` if exemplars are disabled."""
     if not PROCESS_INITIALIZED[0]:
         restart_after_fork()
+
+
+vars(never_sampled)[PRECHECK_ATTRIBUTE] = None, PROCESS_INITIALIZED
 
 
 # -- The application's provider --------------------------------------------------------------------

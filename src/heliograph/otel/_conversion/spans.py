@@ -30,7 +30,7 @@ from opentelemetry.trace import SpanKind, Status, StatusCode
 from heliograph import EMPTY, Error, HandlerNotFoundError, Ok, Telemetry, default
 from heliograph._core.context import bound, ever_bound
 from heliograph._core.deferred_handlers import deferred
-from heliograph._core.handlers import select_all
+from heliograph._core.handlers import IdleKeys, select_all
 from heliograph._core.policy import Policy, record
 from heliograph._core.spans import SPAN_CONTEXT, now
 from heliograph._plain import Limits as PlainLimits
@@ -308,13 +308,14 @@ class SpanBridge:
             self._listen((self._handler_id, failed, "values"), failed, self._remember, _RUNS_FIRST)
         if standby is not select_all:
             stop = spec.stop.name
-            handler = _standby_stop_handler([key for key, _ in outcome_fields(spec.stop)])
+            keys = [key for key, _ in outcome_fields(spec.stop)]
             self._listen(
                 (self._handler_id, stop, "values"),
                 stop,
-                handler,
+                _standby_stop_handler(keys),
                 _RUNS_LAST,
                 lambda name: not standby(name),
+                lambda: keys,
             )
         for stage, event, priority, selects in stages:
             handler = deferred(partial(_handler_at, handlers, stage))
@@ -333,8 +334,11 @@ class SpanBridge:
         handler: Handler,
         priority: int,
         selects: Callable[[str], bool] = select_all,
+        idle_keys: IdleKeys | None = None,
     ) -> None:
-        self._telemetry._attach_export(handler_id, event, handler, priority, selects)
+        self._telemetry._attach_export(
+            handler_id, event, handler, priority, selects, idle_keys=idle_keys
+        )
         self._attached.append(handler_id)
 
     def _remember(

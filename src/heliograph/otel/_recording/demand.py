@@ -6,8 +6,9 @@ may appear at any time. Handlers therefore check `Demand.has_receiver` for each 
 applies to both signals, because a log record takes its trace ID and its masking from the spans.
 
 Even such a check would double the cost of a timed block, so internal spans also start on *standby*:
-their handlers are attached, but the dispatcher doesn't call them. Standby ends for good when a page
-starts, or when a span continues a remote trace, because that span must own the fields bound in it.
+their handlers are attached, but the dispatcher doesn't call them. Standby ends for good when a
+receiver is added, or when a span continues a remote trace, because that span must own the fields
+bound in it. Likewise, a handle's shortcut bypasses the handler of a log event without a receiver.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from heliograph._core.policy import record
 from heliograph._core.spans import start_trigger
 from heliograph.otel._recording.current_span import CURRENT_CONTEXT
 
+_demands: Final[WeakSet[Demand]] = WeakSet()
 _on_standby: Final[WeakSet[Demand]] = WeakSet()
 
 
@@ -33,15 +35,15 @@ class Demand:
 
     Args:
         telemetry: The bridge's dispatcher.
-        receivers: The lists to which receivers are added.
-        standby: Whether `end_standby` is called whenever one is added.
+        receivers: The lists to which receivers are added. `announce_receiver` must follow.
     """
 
-    def __init__(self, telemetry: Telemetry, *receivers: Sized, standby: bool) -> None:
+    def __init__(self, telemetry: Telemetry, *receivers: Sized) -> None:
         self.telemetry = telemetry
         self._receivers = receivers
         with write_lock:
-            if standby and not self.has_receiver():
+            _demands.add(self)
+            if not self.has_receiver():
                 _on_standby.add(self)
                 record.on_more_sensitive = _refresh_filters
                 start_trigger.action = _end_standby_in_remote_trace
@@ -74,6 +76,15 @@ def _end_standby_in_remote_trace() -> None:
     with suppress(Exception):  # another library's span must not make ours raise
         if get_current_span().get_span_context().is_remote:
             end_standby()
+
+
+def announce_receiver() -> None:
+    """Have all events reach the bridges' handlers, because a receiver has been added."""
+    with write_lock:
+        refreshed = {demand.telemetry for demand in _on_standby}
+        end_standby()
+        for telemetry in {demand.telemetry for demand in _demands} - refreshed:
+            telemetry._router.refresh()
 
 
 def end_standby() -> None:

@@ -28,7 +28,7 @@ from heliograph.otel._auto_instrumentation.providers import is_bridge_provider
 from heliograph.otel._delivery.export_queues import watchers
 from heliograph.otel._process.bridge_registry import registry
 from heliograph.otel._process.forks import register_after_fork
-from heliograph.otel._recording.demand import end_standby
+from heliograph.otel._recording.demand import announce_receiver
 from heliograph.otel._recording.recorded_span import readable
 from heliograph.otel._recording.sdk_names import (
     LogRecordProcessor,
@@ -75,7 +75,7 @@ class Recorder:
         self._providers.refresh()
         self._start()
         watchers.append(self.put)
-        end_standby()
+        announce_receiver()
         register_after_fork(self._restart_in_child)
 
     def _restart_in_child(self) -> None:
