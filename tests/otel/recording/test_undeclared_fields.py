@@ -3,6 +3,8 @@
 
 from __future__ import annotations
 
+from collections import Counter
+
 import pytest
 
 from heliograph import Telemetry
@@ -22,10 +24,10 @@ KEY = "sk-" + "a1" * 20
 
 
 def convert(fields, unfit=None, **limits):
-    converter = ExtraFields(AttributeLimits(**limits), unfit)
+    counts = Counter()
     attributes = {}
-    for name, value in fields.items():
-        converter.add(attributes, name, value, current_redactor())
+    ExtraFields(AttributeLimits(**limits), counts, unfit).add(attributes, fields)
+    assert not counts
     return attributes
 
 

@@ -334,7 +334,7 @@ def _value(value: Any) -> bytes:
     """Encode the fields of an `AnyValue` message."""
     kind = type(value)
     if kind is str:
-        encoded = value.encode("utf-8", "backslashreplace")
+        encoded: bytes = value.encode("utf-8", "backslashreplace")
         return field_header(1, len(encoded)) + encoded  # `message`, inlined for speed
     if kind is bool:
         return b"\x10\x01" if value else b"\x10\x00"
