@@ -43,6 +43,7 @@ from heliograph.otel._recording.attributes import coerce_name
 from heliograph.otel._recording.bound_fields import is_request
 from heliograph.otel._recording.current_span import (
     CURRENT_CONTEXT,
+    CURRENT_SPAN,
     KNOWN_FLAGS,
     SAMPLED,
     TRACE_FLAGS,
@@ -213,7 +214,7 @@ class ApiTracer(Tracer):
         ids, sampler = self.id_generator, self.sampler
         if context is None:  # saves this function and the sampler several lookups
             context = CURRENT_CONTEXT.get()
-        parent, trace_id, bits, state = trace_of(context, ids)
+        parent, trace_id, bits, state = trace_of(context.get(CURRENT_SPAN), ids)
         recording = bits & SAMPLED != 0
         # A sampler that follows the parent would only repeat what `bits` says.
         if sampler is not DEFAULT_ON and (

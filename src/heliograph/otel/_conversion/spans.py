@@ -74,6 +74,7 @@ from heliograph.otel._recording.current_span import (
     CURRENT_CONTEXT,
     CURRENT_SPAN,
     ContextSpan,
+    UnsampledSpan,
     merge_truncated_names,
 )
 from heliograph.otel._recording.demand import Demand, has_sensitive_fields
@@ -606,9 +607,10 @@ def _end_handler(
         _event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], _config: Any
     ) -> None:
         span = match(measurements, metadata)
+        is_unsampled = type(span) is UnsampledSpan
         attributes: Attributes = {}
         try:
-            if span is None or not span.is_recording():
+            if span is None or is_unsampled or not span.is_recording():
                 if (
                     has_other_error or (RESULT in metadata and type(metadata[RESULT]) is not Ok)
                 ) and (failure := find_failure(metadata, errors)):
@@ -653,13 +655,16 @@ def _end_handler(
             counts["unreadable"] += 1
         if span is None:
             return
-        try:
-            duration = measurements["duration"]
-            has_duration = type(duration) is int and not duration >> 62
-        except Exception:  # noqa: BLE001 - the mapping's methods can raise anything
-            has_duration = False
-        # Add the monotonic duration to the start time, so that clock adjustments have no effect.
-        span.finish(attributes, span.start_time + duration if has_duration else now()[1])
+        if is_unsampled:
+            span.finish(attributes, 0)  # it has no end time
+        else:
+            try:
+                duration = measurements["duration"]
+                has_duration = type(duration) is int and not duration >> 62
+            except Exception:  # noqa: BLE001 - the mapping's methods can raise anything
+                has_duration = False
+            # Add the monotonic duration to the start time, so that clock adjustments are harmless.
+            span.finish(attributes, span.start_time + duration if has_duration else now()[1])
         if span.request is not None:
             span.request.end()
 

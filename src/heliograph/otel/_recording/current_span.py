@@ -22,6 +22,7 @@ from opentelemetry.sdk.trace.sampling import Decision, Sampler
 from opentelemetry.trace import (
     INVALID_SPAN,
     NonRecordingSpan,
+    Span,
     SpanContext,
     SpanKind,
     Status,
@@ -69,17 +70,13 @@ CURRENT_SPAN: Final = next(iter(set_span_in_context(INVALID_SPAN, Context())))
 
 
 _NO_PARENT: Final = (0, 0, False, 0, None, False)
+_allocate: Final = object.__new__
 
 
-def trace_of(
-    context: Context, ids: IdGenerator
-) -> tuple[SpanContext | None, int, int, TraceState | None]:
-    """Return the parent span context, and the ID, flags and state of its trace or of a new one."""
-    span: Any = context.get(CURRENT_SPAN)
-    if span is not None:
-        # The API's `isinstance` is slow for an abstract class, so it only checks other objects.
-        if trace.Span not in type(span).__mro__:
-            span = trace.get_current_span(context)
+def trace_of(span: Any, ids: IdGenerator) -> tuple[SpanContext | None, int, int, TraceState | None]:
+    """Return a parent span's context, and the ID, flags and state of its trace or of a new one."""
+    # `isinstance` is slow for an abstract class, so it is only the fallback.
+    if span is not None and (Span in type(span).__mro__ or isinstance(span, Span)):
         parent: SpanContext | None = span.get_span_context()
         # `SpanContext` is a tuple subclass, and unpacking it is faster than reading its properties.
         trace_id, _, _, bits, state, valid = parent or _NO_PARENT
@@ -107,7 +104,7 @@ def run_sampler(
     return result.decision is not Decision.DROP, bits, result.trace_state, attributes
 
 
-class ContextSpan(trace.Span):
+class ContextSpan(Span):
     """A span that remembers the context it replaced when it became current.
 
     Attributes:
@@ -216,16 +213,7 @@ class UnsampledSpan(SpanIds, ContextSpan, NonRecordingSpan):
 
     _context: Any = None
     _ended = False
-
-    def __init__(
-        self, trace_id: int, span_id: int, bits: int, state: TraceState | None, start_time: int
-    ) -> None:
-        self.trace_id = trace_id
-        self.span_id = span_id
-        self.bits = bits
-        self.state = state
-        self.start_time = start_time
-        self.left_behind = False
+    left_behind = False
 
     def __repr__(self) -> str:
         return f"<unsampled span, {self.own_context()}>"
@@ -240,6 +228,19 @@ class UnsampledSpan(SpanIds, ContextSpan, NonRecordingSpan):
         if not self.left_behind:  # the part of `release_contexts` that applies, inlined for speed
             self.previous = EMPTY_CONTEXT
             del self.token
+
+
+def create_unsampled_span(
+    trace_id: int, span_id: int, bits: int, state: TraceState | None, start_time: int
+) -> UnsampledSpan:
+    """Create a span without calling its class, which is slow for the subclass of an ABC."""
+    span = _allocate(UnsampledSpan)
+    span.trace_id = trace_id
+    span.span_id = span_id
+    span.bits = bits
+    span.state = state
+    span.start_time = start_time
+    return span
 
 
 def merge_truncated_names(present: Mapping[str, Any], attributes: Attributes) -> None:
@@ -269,13 +270,13 @@ class ProviderSpan(ContextSpan):
     start_time: int
     left_behind: bool
     metadata: Mapping[str, Any]
-    inner: trace.Span
+    inner: Span
     started_with: Mapping[str, Any]
     _context: SpanContext
 
     def __init__(
         self,
-        inner: trace.Span,
+        inner: Span,
         attributes: Attributes,
         start_time: int,
         metadata: Mapping[str, Any],

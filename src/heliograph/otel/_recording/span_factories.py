@@ -22,7 +22,7 @@ from heliograph.otel._recording.current_span import (
     ContextSpan,
     ProviderSpan,
     SpanIds,
-    UnsampledSpan,
+    create_unsampled_span,
     run_sampler,
     trace_of,
 )
@@ -90,7 +90,7 @@ def builtin_span_factory(
             if enclosing is None and has_default_ids:
                 parent, trace_id, bits, state = None, ids.generate_trace_id(), KNOWN_FLAGS, None
             else:
-                parent, trace_id, bits, state = trace_of(previous, ids)
+                parent, trace_id, bits, state = trace_of(enclosing, ids)
             for_request = is_entry_kind or (parent is not None and parent.is_remote)
             asks_sampler = has_custom_sampler
         span_id = (has_default_ids and getrandbits(64) ^ start_time) or new_span_id()
@@ -120,7 +120,7 @@ def builtin_span_factory(
                 for processor in processors:
                     processor.on_start(span, previous)
         else:
-            span = UnsampledSpan(trace_id, span_id, bits, state, start_time)
+            span = create_unsampled_span(trace_id, span_id, bits, state, start_time)
         if for_request:
             span.request = HandledRequest()
         return span
@@ -167,7 +167,7 @@ def require_parent(create_span: SpanFactory) -> SpanFactory:
     def create_child(previous: Context, start_time: int, *details: Any) -> ContextSpan | None:
         if CURRENT_SPAN in previous:
             return create_span(previous, start_time, *details)
-        return UnsampledSpan(0, 0, 0, None, start_time)
+        return create_unsampled_span(0, 0, 0, None, start_time)
 
     return create_child
 
