@@ -431,3 +431,21 @@ def test_json_option_of_the_command_does_not_apply_to_collect(run_cli):
     result = run_cli("collect", "--duration", "x", "--", "jest", "--json")
 
     assert (result.exit_code, result.stdout) == (ExitCode.USAGE, "")
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize("options", [(), ("--json",)], ids=["text", "json"])
+def test_final_warning_names_the_values_that_arrived_unmasked(options: tuple[str, ...]) -> None:
+    request = traces_request()
+    attributes = request.resource_spans[0].scope_spans[0].spans[0].attributes
+    attributes.add(key="api_key").value.string_value = "hunter2"
+    attributes.add(key="cookie").value.string_value = "***"
+    with collecting(*FREE_PORTS, *options) as collector:
+        http, _ = addresses(collector.read_stderr())
+        send(http, body=request.SerializeToString())
+        stdout, stderr = collector.stop()
+
+    assert "hunter2" not in stdout + stderr
+    assert re.search(r"^Warning: .*unmasked.*: api_key\.$", stderr.splitlines()[-1])
+    if options:
+        assert json.loads(stdout.splitlines()[-1])["unmasked"] == ["api_key"]

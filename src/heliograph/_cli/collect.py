@@ -172,6 +172,7 @@ def collect(
         # This data has been acknowledged to its senders, so print all of it.
         receiver.close()
         needs_hint = session.end(batches)
+        session.warn_of_unmasked_values()
     if failure:
         output.note(failure)
         ctx.exit(ExitCode.FINDINGS)
@@ -390,6 +391,7 @@ class _CollectSession:
                 {
                     **{kind: self._counts[kind] for kind in ("spans", "points", "logs")},
                     "refused": {str(status): refused[status] for status in sorted(refused)},
+                    "unmasked": sorted(self._viewer.unmasked),
                 },
             )
             return silent
@@ -406,6 +408,15 @@ class _CollectSession:
             self._output.note(f"Last refused: {self._receiver.intake.refusals[-1]}")
         return silent
 
+    def warn_of_unmasked_values(self) -> None:
+        from heliograph.apps.collect._terminal_text import sanitize_for_terminal
+
+        if names := ", ".join(map(sanitize_for_terminal, sorted(self._viewer.unmasked))):
+            self._output.note(
+                "Warning: values that look secret arrived unmasked, and would reach a real "
+                f"collector in full: {names}."
+            )
+
     def _handle_batch(self, batch: Batch, now: float) -> None:
         self._counts["spans"] += len(batch.spans)
         self._counts["points"] += sum(len(metric.points) for metric in batch.metrics)
@@ -413,7 +424,7 @@ class _CollectSession:
         if self._output.json:
             from heliograph.apps.collect._printed_views import json_objects
 
-            for item in json_objects(batch):
+            for item in json_objects(batch, self._viewer.unmasked):
                 self._print_object(item.pop("kind"), item)
         else:
             self._show(self._viewer.add(batch, now))

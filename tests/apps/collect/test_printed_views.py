@@ -488,7 +488,7 @@ def test_span_json_has_all_fields() -> None:
         links=(SpanLink(TRACE_ID, "c", {}),),
     )
 
-    (printed,) = json_objects(Batch(spans=(span,)))
+    (printed,) = json_objects(Batch(spans=(span,)), set())
 
     assert printed == {
         "kind": "span",
@@ -522,7 +522,7 @@ def test_span_json_has_all_fields() -> None:
 def test_point_json_has_the_fields_of_its_kind() -> None:
     batch = decode("metrics", metrics_request().SerializeToString(), "protobuf")
 
-    points = list(json_objects(batch))
+    points = list(json_objects(batch, set()))
 
     common = {"kind", "name", "unit", "description", "metric_kind", "temporality", "monotonic"}
     common |= {"attributes", "start", "time", "resource", "scope"}
@@ -556,7 +556,7 @@ def test_point_json_has_the_fields_of_its_kind() -> None:
 
 
 def test_log_json_has_its_body_ids_and_scope() -> None:
-    (printed,) = json_objects(Batch(logs=(build_log(body=b"\xff", trace_id=TRACE_ID),)))
+    (printed,) = json_objects(Batch(logs=(build_log(body=b"\xff", trace_id=TRACE_ID),)), set())
 
     assert printed["kind"] == "log"
     assert (printed["body"], printed["trace_id"], printed["span_id"]) == ("ff", TRACE_ID, None)
@@ -571,11 +571,12 @@ def test_scope_event_name_and_structured_body_are_redacted() -> None:
         body={"password": "hunter2", "users": [{"name": "Ada", "token": "hunter2"}]},
     )
 
-    (printed,) = json_objects(Batch(logs=(log,)))
+    (printed,) = json_objects(Batch(logs=(log,)), set())
 
     assert "hunter2" not in str(printed)
     assert "api_key" in str(printed)
-    assert printed["body"] == {"password": "***", "users": [{"name": "Ada", "token": "***"}]}
+    mask = "[arrived unmasked] ***"
+    assert printed["body"] == {"password": mask, "users": [{"name": "Ada", "token": mask}]}
 
 
 @pytest.mark.security
@@ -590,9 +591,12 @@ def test_printed_output_is_redacted() -> None:
     )
     viewer = Viewer(DELAYS)
 
-    printed = [*json_objects(batch)]
+    printed = [*json_objects(batch, set())]
 
-    assert printed[0]["attributes"] == attributes | {"url.path": "/join/***", "cookie": "***"}
+    assert printed[0]["attributes"] == attributes | {
+        "url.path": "[arrived unmasked] /join/***",
+        "cookie": "[arrived unmasked] ***",
+    }
     assert "hunter2" not in str([printed, viewer.add(batch, 0), viewer.rest()])
 
 

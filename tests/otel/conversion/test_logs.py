@@ -289,5 +289,9 @@ def test_collect_and_the_live_page_show_each_value_once(collector: FakeCollector
         app.telemetry.execute("bakery.door.opened", {"count": 1}, {"oven": "left"})
     log = collector.log("bakery.door.opened")
 
-    for shown in log_line(log), list(json_objects(Batch((), (), (log,)))), panel_data.log(log):
+    for shown in (
+        log_line(log),
+        list(json_objects(Batch((), (), (log,)), set())),
+        panel_data.log(log),
+    ):
         assert str(shown).count("bakery.door.opened") == str(shown).count("left") == 1

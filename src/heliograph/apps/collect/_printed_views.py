@@ -49,9 +49,14 @@ View: TypeAlias = "LineBlock | MetricsTable"
 
 
 class Viewer:
-    """Renders log records immediately, and buffers traces and metrics until they seem complete."""
+    """Renders log records immediately, and buffers traces and metrics until they seem complete.
+
+    Attributes:
+        unmasked: The names of the values that look secret, but that their sender didn't mask.
+    """
 
     def __init__(self, delays: FlushDelays | None = None, capacity: int = 20_000) -> None:
+        self.unmasked: set[str] = set()
         self._delays = delays or FlushDelays()
         self._traces = Traces(self._delays, capacity)
         self._capacity = capacity
@@ -62,7 +67,7 @@ class Viewer:
         """Add a batch and return the views to print immediately."""
         # The keys come first, because different series may look the same after redaction.
         keys = [_row_key(metric, point) for metric, point in _points(batch)]
-        batch = redact_batch(batch, _REDACTOR)
+        batch = redact_batch(batch, _REDACTOR, self.unmasked)
         for span in batch.spans:
             self._traces.add(span, now)
         views: list[View] = []
@@ -132,9 +137,9 @@ def _row_key(metric: Metric, point: Point) -> Hashable:
     )
 
 
-def json_objects(batch: Batch) -> Iterator[dict[str, Any]]:
-    """Yield one JSON object per span, metric point and log record."""
-    batch = redact_batch(batch, _REDACTOR)
+def json_objects(batch: Batch, unmasked: set[str]) -> Iterator[dict[str, Any]]:
+    """Yield one JSON object per span, point and log record. See `redact_batch` for `unmasked`."""
+    batch = redact_batch(batch, _REDACTOR, unmasked)
     for span in batch.spans:
         yield {"kind": "span", **_fields(span), **_source(span.source)}
     for metric, point in _points(batch):

@@ -185,3 +185,20 @@ def test_second_remote_worker_is_not_a_restart():
             page.take(build_request(pid, {"process.pid": pid}))
 
         assert page.history.changes() == []
+
+
+@pytest.mark.security
+def test_items_name_the_values_that_arrived_unmasked() -> None:
+    attributes = {"api_key": "hunter2", "dsn": "Host=db;PWD=hunter2", "cookie": "***"}
+    with ReceivedPage(Address("127.0.0.1", 0)) as page:
+        page.take(Batch(spans=(build_span("a", attributes=attributes),)))
+        page.take(Batch(logs=(build_log(attributes=attributes), build_log(body="paid"))))
+        page.take(Batch(metrics=(build_metric(build_number_point(3, **attributes)),)))
+
+        items = latest(page)
+        trace = http_get(f"{page.url}trace?id={items['trace'][0]['id']}")
+
+    shown = [*json.loads(trace)["spans"], *items["log"], *items["series"]]
+    marks = [item["attributes"].get("arrived unmasked", "") for item in shown]
+    assert sorted(marks) == ["", *["api_key, dsn"] * 3]
+    assert "hunter2" not in str(shown)

@@ -10,6 +10,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import ExitStack
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, Self
 
@@ -17,6 +18,7 @@ from heliograph.apps._http.asgi_server import HttpServer, in_thread
 from heliograph.apps._http.path_token import announce_page, protect_page
 from heliograph.apps.collect._model import Batch, Log, Metric, Point, Source, Span
 from heliograph.apps.collect._page import panel_data
+from heliograph.apps.collect._redacted_batches import UNMASKED, redact_batch
 from heliograph.metrics.errors import DirectoryError
 from heliograph.web._history import History, Series, Worker
 from heliograph.web._history.database import FILE_NAME
@@ -56,6 +58,7 @@ class ReceivedPage:
         self._listen = listen
         self._token = load_token("heliograph collect")
         self._cleanup = ExitStack()
+        self._redactor = create_redactor()
         self._pruned_at = 0.0
         self._dropped_by_process: dict[str, int] = {}
 
@@ -68,9 +71,7 @@ class ReceivedPage:
         """
         with ExitStack() as opened:
             directory = Path(opened.enter_context(create_temporary_directory()))
-            self.history = History(
-                lambda: restore_directory(directory) / FILE_NAME, create_redactor()
-            )
+            self.history = History(lambda: restore_directory(directory) / FILE_NAME, self._redactor)
             routes = page_routes(self.history, shown_catalogs, received=True)
             serve = protect_page(routes, self._token)
             server = HttpServer(serve, self._listen.host, self._listen.port)
@@ -94,7 +95,7 @@ class ReceivedPage:
 
     def take(self, batch: Batch) -> None:
         """Store a batch. Thread-safe. Data that can't be written is dropped, with a warning."""
-        for name, part in _by_process(batch).items():
+        for name, part in _by_process(self._name_unmasked_values(batch)).items():
             items: list[Any] = [*part.spans, *part.logs, *part.metrics]
             version = items[0].source.resource.get("service.version", "")
             # In a container, a new version often has the same name and PID as the previous one.
@@ -116,6 +117,29 @@ class ReceivedPage:
             has_capacity = len(self._dropped_by_process) < _MAX_PROCESSES_WITH_DROPS
             if dropped or (worker.dropped and has_capacity):
                 self._dropped_by_process[worker_id] = worker.dropped
+
+    def _name_unmasked_values(self, batch: Batch) -> Batch:
+        """Give each item an attribute that names the values that the page will omit or mask."""
+
+        def annotate(item: Any, alone: Batch) -> Any:
+            names: set[str] = set()
+            redact_batch(alone, self._redactor, names)
+            if not names:
+                return item
+            return replace(item, attributes={UNMASKED: ", ".join(sorted(names)), **item.attributes})
+
+        def annotate_points(metric: Metric) -> Metric:
+            points = tuple(
+                annotate(point, Batch(metrics=(replace(metric, points=(point,)),)))
+                for point in metric.points
+            )
+            return replace(metric, points=points)
+
+        return Batch(
+            tuple(annotate(span, Batch(spans=(span,))) for span in batch.spans),
+            tuple(map(annotate_points, batch.metrics)),
+            tuple(annotate(record, Batch(logs=(record,))) for record in batch.logs),
+        )
 
     def _write(self, batch: Batch, worker: Worker) -> None:
         now = time.monotonic()
