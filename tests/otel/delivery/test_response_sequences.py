@@ -45,6 +45,7 @@ SERVER_ERROR = ExportResult(ExportStatus.NON_RETRYABLE, "http_500", "internal er
 TOO_LARGE = ExportResult(ExportStatus.UNENCODABLE, "http_413", "too large")
 TRANSIENT_FAILURES = (OUTAGE, RATE_LIMIT, RETRY_AFTER)
 BATCH_SIZE = 64
+CHUNK_BYTES = 50_000
 RESOURCE = SimpleNamespace(attributes={}, schema_url="")
 
 
@@ -85,7 +86,7 @@ class Simulation:
         self.sender = Sender("logs", requests, lambda: self, policy, Reports(), delay)
 
     def emit(self, count: int, size: int = 10) -> range:
-        """Emit a batch of records with bodies of `size` bytes, and return their numbers."""
+        """Emit a batch of records with `size` bytes of text, and return their numbers."""
         numbers = range(self.emitted + 1, self.emitted + 1 + count)
         self.emitted += count
         records = [log_record(number, size) for number in numbers]
@@ -148,13 +149,15 @@ class Simulation:
 
 
 def log_record(number: int, size: int) -> SimpleNamespace:
+    # A single string would be truncated at the default length limit.
+    full_chunks, remainder = divmod(size, CHUNK_BYTES)
     record = SimpleNamespace(
         timestamp=number,
         observed_timestamp=None,
-        body="x" * size,
+        body="x" * remainder,
         severity_number=None,
         severity_text=None,
-        attributes=None,
+        attributes={f"chunk.{index}": "x" * CHUNK_BYTES for index in range(full_chunks)},
         trace_id=0,
         trace_flags=0,
         event_name=None,
