@@ -35,17 +35,18 @@ _SQL_PASSWORD: Final = lazy_pattern(r"(?i)password ++'")
 _PARAMETER: Final = lazy_pattern(r'&([^&=\s"]{0,768}+)=')
 _LONG_SEGMENT: Final = lazy_pattern(r"/[\w.:=+~$%-]{20}")
 _PATH_KEYWORDS: Final = {
-    *ONE_TIME_KEYWORD.lower().encode().split(b"|"),
-    *(b"/bot", b"/services/", b"/webhooks/"),
+    *ONE_TIME_KEYWORD.lower().split("|"),
+    *("/bot", "/services/", "/webhooks/"),
 }
 
 
-def fold(text: str) -> bytes:
-    """Return a lowercase copy of a string.
+def fold(text: str) -> str:
+    """Return a copy of a string in which to search for lowercase ASCII.
 
-    Bytes are much faster to convert and search than a string with a character beyond Latin-1.
+    It has one byte per character, which is much faster to convert and search. It isn't `bytes`,
+    whose `in` operator raises and catches an exception internally.
     """
-    return text.encode(errors="replace").lower()
+    return text.encode(errors="replace").lower().decode("latin-1")
 
 
 def has_name(text: str, is_wanted: Callable[[str], bool]) -> bool:
@@ -66,12 +67,12 @@ def _names_in(reversed_match: str) -> tuple[str, str]:
     return name, name.rpartition(" ")[2]
 
 
-def may_name_a_secret(text: str, folded: bytes) -> bool:
+def may_name_a_secret(text: str, folded: str) -> bool:
     """Return whether a value in the text may follow a secret name."""
     return (
         has_name(text, is_secret)
         or ("-" in text and "--" in text and any(map(is_secret, find_all(_LONG_OPTION, text))))
-        or ("'" in text and b"password " in folded and _SQL_PASSWORD.search(text) is not None)
+        or ("'" in text and "password " in folded and _SQL_PASSWORD.search(text) is not None)
         # The ends of names in a percent-encoded form, and in a multipart form or its `repr`.
         or ("%" in text and "%5" in text)
         or ("\r" in text and '"\r' in text)

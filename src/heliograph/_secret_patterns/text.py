@@ -190,7 +190,7 @@ def _redact_delimited(text: str, syntax: Syntax) -> str:
     text = urls.redact_userinfo(_redact_quoted_values(text, folded))
     # Both rules search the same text, since either could remove the word that the other needs.
     searches: list[Iterator[tuple[int, int]]] = []
-    if b"bearer " in folded or b"basic " in folded:
+    if "bearer " in folded or "basic " in folded:
         searches.append(match.span(1) for match in _AUTH_CREDENTIALS.finditer(text))
     if clues.may_name_a_secret(text, folded):
         searches.append(named_values.find_secret_values(text, syntax))
@@ -201,14 +201,14 @@ def _redact_delimited(text: str, syntax: Syntax) -> str:
     return text
 
 
-def _redact_quoted_values(text: str, folded: bytes) -> str:
+def _redact_quoted_values(text: str, folded: str) -> str:
     """Mask the values that statements, their errors and t-strings quote without their names."""
     if "[" in text:
         text = substitute(_SQLALCHEMY_PARAMETERS, lambda match: f"{match[1]}{REDACTED}]", text)
         text = substitute(_LOGGED_PARAMETERS, _mask_after_prefix, text)
-    if b"invalid input " in folded or b"failing row " in folded or b"parameter $" in folded:
+    if "invalid input " in folded or "failing row " in folded or "parameter $" in folded:
         text = substitute(_VALUES_IN_ERROR, _mask_after_prefix, text)
-    if "(" in text and b"insert into " in folded:
+    if "(" in text and "insert into " in folded:
         text = substitute(_INSERT, _redact_inserted_strings, text)
     if "=" in text and "=(Interpolation(" in text:
         text = substitute(_INTERPOLATIONS, _mask_after_prefix, text)
