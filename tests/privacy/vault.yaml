@@ -21,19 +21,21 @@ fields:
   link: {type: string, brief: A URL, attribute: url.full}
   origin: {type: string, brief: A URL, attribute: url.original, context: local}
   box: {type: map, brief: Has a sensitive key inside}
+  password: {type: string, brief: Private because of its name}
+  api_key: {type: string, brief: Private because of its name, context: local}
   remark: {type: string, brief: Scrubbed by the application}
   detail: {type: string, brief: Scrubbed by the application}
 events:
   vault.opened:
     brief: Has sensitive fields
     measurements: [weight, "balance?"]
-    metadata: ["door?", "holder?", "label?", "note?", "link?", "box?"]
+    metadata: ["door?", "holder?", "label?", "note?", "link?", "box?", "password?"]
   vault.sized: {brief: Receives values of the wrong type, metadata: [size, pin]}
   vault.noted: {brief: Has no sensitive field, metadata: ["remark?", "detail?"]}
 spans:
   vault.audit:
     brief: Has sensitive fields, and fails with a private message
-    metadata: ["door?", "holder?", "label?", "note?", "link?", "box?"]
+    metadata: ["door?", "holder?", "label?", "note?", "link?", "box?", "password?"]
     stop: {measurements: [weight, "balance?"]}
     exceptions: class
   vault.find: {brief: Fails with a message that repeats its fields, metadata: [door, holder]}

@@ -145,7 +145,7 @@ _REJECTED_INPUT: Final = lazy_pattern(
 )
 # The line with the error's location, such as `users.0.password`. Line breaks may be escaped.
 _ERROR_LOCATION: Final = lazy_pattern(r"(?:\n|\\n)[ |]*+([^\s\\]{1,128}+)(?=\n|\\n)")
-_SERIALIZED_START: Final = lazy_pattern(r"""b?["'][\[{]""")
+_SERIALIZED_START: Final = lazy_pattern(r"""b?\\*+["'][\[{]""")
 _SCALAR_CLASSES: Final = frozenset({"Decimal", "UUID", "date", "datetime", "time", "timedelta"})
 
 _MARKED: Final = re.compile(b"x+")

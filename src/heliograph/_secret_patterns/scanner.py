@@ -9,12 +9,12 @@ from contextlib import suppress
 from functools import lru_cache
 from io import StringIO
 from itertools import pairwise
-from string.templatelib import Template
+from string.templatelib import Interpolation, Template
 from typing import Any, Final, NamedTuple
 
 from heliograph._plain import WIDE, Limits, Plain, plain
 from heliograph._secret_patterns import text as patterns
-from heliograph._secret_patterns.json_text import is_json, redact_json
+from heliograph._secret_patterns.json_text import redact_json
 from heliograph._secret_patterns.named_values import (
     LONE_IDENTIFIER,
     Syntax,
@@ -113,6 +113,10 @@ class SecretScanner(NamedTuple):
         """Redact a database statement, in which only a literal or a comment can hold a secret."""
         return _cache_for(statement)(_redact_statement, self, statement)
 
+    def may_change(self, text: str) -> bool:
+        """Return False if `text` would change none of a string's lines, unless they are JSON."""
+        return _apply_patterns(self, text) != text
+
     def declared_text(self, text: str) -> str:
         """Redact a string that a catalog declares, which loses nothing that could be data."""
         if not may_change_declared(text):
@@ -152,18 +156,18 @@ class SecretScanner(NamedTuple):
         Objects are shown by their `repr`, since the `str` of a wrapper may reveal its secret.
         Formats are ignored, because they may be meant for another consumer, such as an SQL driver.
         """
-        parts = []
-        for part in template:
-            value = part
-            if not isinstance(part, str):
-                value = part.value
-                names = part.expression, part.expression.rpartition(".")[2]
-                if any(self.hides(name, value) for name in names):
-                    value = REDACTED
-            if isinstance(value, Template):
-                value = self.render(value)
-            parts.append(value if type(value) is str else repr(value))
-        return "".join(parts)
+        return "".join(
+            part if isinstance(part, str) else self._render_value(part) for part in template
+        )
+
+    def _render_value(self, interpolation: Interpolation[Any]) -> str:
+        value = interpolation.value
+        expression = interpolation.expression
+        if self.hides(expression, value) or self.hides(expression.rpartition(".")[2], value):
+            return REDACTED
+        if isinstance(value, Template):
+            return self.render(value)
+        return value if type(value) is str else repr(value)
 
     def value(self, value: Any) -> Any:
         """Redact any value. An object that contains a secret becomes its `plain` form."""
@@ -256,8 +260,10 @@ redact_text: Final = SecretScanner().text
 
 
 def _redact_text(scanner: SecretScanner, text: str) -> str:
-    if text.lstrip().startswith(("{", "[")) and is_json(text):
-        return redact_json(text, scanner)
+    if not (scanner.finds_secrets or any(map(text.__contains__, scanner.keys))):
+        return text
+    if (redacted := redact_json(text, scanner)) is not None:
+        return redacted
     redacted = _apply_patterns(scanner, text)
     if redacted == text or not _CODE.search(text):
         return redacted  # most text has no secret, so its structure doesn't matter

@@ -4,6 +4,7 @@
 import sys
 import time
 import tracemalloc
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -109,11 +110,20 @@ def measure_memory(text, length):
     return peak / sys.getsizeof(generated)
 
 
-def measure_cpu_seconds(text, length):
+def read_peak_bytes():
+    status = Path("/proc/self/status").read_text("ascii")
+    return 1024 * int(status.partition("VmHWM:")[2].split()[0])
+
+
+def measure_process(text, length):
+    """Return the search's CPU time, and its growth of the peak memory over the text's size."""
     generated = text.generate(length)
+    Path("/proc/self/clear_refs").write_text("5", "ascii")  # resets the peak
+    peak_before = read_peak_bytes()
     started = time.thread_time()
     text.redact(generated)
-    return time.thread_time() - started
+    cpu_seconds = time.thread_time() - started
+    return cpu_seconds, (read_peak_bytes() - peak_before) / sys.getsizeof(generated)
 
 
 @pytest.mark.security
@@ -126,3 +136,14 @@ def test_long_match_takes_little_memory(name):
 @pytest.mark.parametrize("name", TEXTS)
 def test_search_takes_at_most_ten_times_the_texts_size(name):
     assert measure_memory(TEXTS[name], 1_000_000) < 10
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc, since tracing 10 MB is too slow")
+@pytest.mark.parametrize("name", TEXTS)
+def test_search_grows_linearly_up_to_ten_megabytes(name):
+    short_seconds, _ = measure_process(TEXTS[name], 1_000_000)
+    long_seconds, memory = measure_process(TEXTS[name], 10_000_000)
+
+    assert memory < 10
+    assert long_seconds < 40 * short_seconds + 1  # quadratic growth would be a factor of 100

@@ -8,15 +8,18 @@ import string
 import time
 from types import SimpleNamespace
 
+import pydantic
 import pytest
 
 from heliograph import Telemetry
+from heliograph._plain import plain
 from heliograph._secret_patterns import clues as secret_clues
 from heliograph._secret_patterns import text as text_patterns
 from heliograph._secret_patterns.named_values import mask_printed_fields
 from heliograph._secret_patterns.scanner import (
     SecretScanner,
     is_secret_field,
+    mask_keys,
     redact_text,
 )
 from heliograph._secret_patterns.urls import is_secret, redact_url, redacted_urls
@@ -168,6 +171,7 @@ def test_only_changed_url_attributes_are_returned():
     }
 
 
+FRAME = '\n  File "app.py", line 3, in main\n    run()\n'
 KEY = "a1B2-c3D4_e5F6g7H8i9"  # the minimum length
 KEY_PREFIXES = "sk- sk-ant- sk_live_ ghp_ gho_ ghs_ github_pat_ glpat- xoxb-"
 TEXTS_WITH_SECRETS = [
@@ -255,6 +259,32 @@ TEXTS_WITH_SECRETS = [
     ("GET /a?db=redis%3A%2F%2Fann%3Ax%40cache", "GET /a?db=redis%3A%2F%2F***%40cache"),
     ("GET /a?h=Bearer%20a1b2c3d4", "GET /a?h=Bearer%20***"),
     ("GET /a?f=%7B%22pwd%22%3A%22x%22%7D", "GET /a?f=%7B%22pwd%22%3A%22***%22%7D"),
+    # A cause is only kept if it starts with a listed word, and never after a password's name.
+    ("Failed to refresh token: correct horse", "Failed to refresh token: *** horse"),
+    ("Failed to reset password: no such user", "Failed to reset password: *** such user"),
+    ("token: invalid", "token: ***"),
+    ("token=invalid n=1", "token=*** n=1"),
+    ("secret: 404 n=1", "secret: *** n=1"),
+    ("the first token: 12345678 n=1", "the first token: *** n=1"),
+    (
+        "Payment authorization: declined (no funds), n=1",
+        "Payment authorization: *** (no funds), n=1",
+    ),
+    # A stack trace's last line starts with a class, and not with a name.
+    (f"{FRAME}InvalidToken: a1b2c3d4", f"{FRAME}InvalidToken: ***"),
+    (f"{FRAME}InvalidToken: pwd=x", f"{FRAME}InvalidToken: pwd=***"),
+    (f"{FRAME}OSError: a\nPassword: my x", f"{FRAME}OSError: a\nPassword: *** x"),
+    # Fixed formats.
+    (f"POST /bot8123456790:AA{KEY}/sendMessage", "POST /bot8123456790:***/sendMessage"),
+    (f"GET /file/bot8123456790%3AAA{KEY}/a", "GET /file/bot8123456790%3A***/a"),
+    (f"POST /services/T024BE7LD/B01ABCDEF12/{KEY}", "POST /services/T024BE7LD/B01ABCDEF12/***"),
+    (f"POST /api/v10/webhooks/{'7' * 18}/{KEY}?a=1", f"POST /api/v10/webhooks/{'7' * 18}/***?a=1"),
+    ("postgresql://ann:a/b+c@db/shop", "postgresql://***@db/shop"),
+    ("postgresql://ann:a/b@c@db/shop", "postgresql://***@db/shop"),
+    (
+        "got Template(strings=('a',), interpolations=(Interpolation('x',",
+        "got Template(strings=('a',), interpolations=***",
+    ),
     # Database values.
     ("[SQL: x]\n[parameters: ('a]', 'b')]\n(Help)", "[SQL: x]\n[parameters: ***]\n(Help)"),
     ("[parameters: ('truncat", "[parameters: ***]"),
@@ -339,6 +369,20 @@ def test_quick_tests_skip_nothing_that_the_patterns_would_redact(monkeypatch):
         "SELECT a.id \nFROM a JOIN b ON a.token = b.token \nWHERE a.password = b.password",
         "failed\n[SQL: UPDATE a SET token=b.token\nFROM b]\n(Help)",
         '  File "app.py", line 3, in main\n    token = fetch("ada")\nValueError: no such user',
+        "Failed to refresh token: connection refused",
+        "Error fetching API token: 503 Service Unavailable",
+        "could not load credentials: [Errno 2] No such file or directory",
+        "could not load secret: File not found",
+        f"{FRAME}cryptography.fernet.InvalidToken: Token has expired",
+        "Time to first token: 212 ms, ms/token=12.5",
+        "Upgraded to Basic Subscription",
+        "token_type=Bearer expires_in=3600",
+        "[generated in 3.2s] report.pdf for customer 17",
+        "digest aGVsbG8Jwt==",
+        "scaled, input_value=512, output_value=2.5",
+        "GET /services/Trading/Bonds/getOpenPositionsByAccount",
+        "GET /api/webhooks/42/0c9d8f6e-51b7-4c1e-9a53-7be2d1f0a6c4",
+        "GET http://mail:8080/users/ann@mill.example and http://mail:{port}/@ann",
         "task-1",
         "sk-SK",
         f"task-{KEY}",
@@ -384,6 +428,86 @@ def test_code_only_loses_its_literals(code, expected):
 )
 def test_statement_loses_the_literals_of_calls_and_the_secrets_of_comments(statement, expected):
     assert SecretScanner().statement(statement) == expected
+
+
+class Signup(pydantic.BaseModel):
+    db_password: str = pydantic.Field("", min_length=20)
+    email: int = 0
+    sacks: int = 0
+    settings: pydantic.Json[dict] | None = None
+    host: str
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("render", [str, lambda error: repr(str(error))], ids=["str", "escaped"])
+@pytest.mark.parametrize(
+    ("values", "is_kept"),
+    [
+        ({"host": "h", "db_password": "quince4471"}, False),
+        ({"host": "h", "email": "quince4471"}, False),
+        ({"name": "a" * 60, "db_password": "a" * 30 + "quince4471"}, False),
+        ({"host": "h", "settings": '{"pwd": "' + "a" * 60 + "quince4471"}, False),
+        ({"host": "h", "db_password": "x", "sacks": "quince4471"}, True),
+    ],
+)
+def test_validation_error_only_loses_private_inputs_and_containers(values, is_kept, render):
+    with pytest.raises(pydantic.ValidationError) as raised:
+        Signup(**values)
+
+    redacted = SecretScanner(frozenset({"email"})).text(render(raised.value))
+
+    assert "quince4471" in str(raised.value)
+    assert ("quince4471" in redacted) == is_kept
+    assert "input_type=" in redacted
+
+
+@pytest.mark.security
+def test_t_string_is_rendered_without_its_private_values():
+    class Wrapped:
+        def __str__(self):
+            return "x"
+
+        def __repr__(self):
+            return "Wrapped()"
+
+    customer = SimpleNamespace(email="a@b", api_key="x")
+    table, value, wrapped = "orders", "x", Wrapped()
+    inner = t"pwd={value}"
+    template = t"{customer.email} {customer.api_key} {wrapped!s} {table:i} {7:>9} {inner}"
+
+    assert SecretScanner(frozenset({"email"})).value([template, t"{table}"]) == [
+        "*** *** Wrapped() orders 7 pwd=***",
+        "orders",
+    ]
+    assert plain(t"pwd={value}") == "pwd={value}"
+
+
+@pytest.mark.security
+def test_sensitive_key_is_masked_in_a_list_of_pairs():
+    pairs = [["email", "a@b"], ["town", "Leeds"]]
+    expected = [["email", "***"], ["town", "Leeds"]]
+    keys = frozenset({"email"})
+
+    assert SecretScanner(keys, finds_secrets=False).value(pairs) == expected
+    assert mask_keys(pairs, keys) == expected
+
+
+@pytest.mark.security
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("UID=app;PWD=x;n=1", "UID=app;PWD=***;n=1"),
+        ("host=db password = 'a b' n=1", "host=db password = *** n=1"),
+        ("got eyJhbGciOiJub25lIn0.e30.c2ln", "got ***"),
+        ("-----BEGIN PRIVATE KEY-----\nx\n-----END", "-----BEGIN PRIVATE KEY-----***-----END"),
+        ("postgresql://ann:a/b@db/shop", "postgresql://***@db/shop"),
+        ("secrets:read n=1", "secrets:read n=1"),
+        ("sk-bratislava-warehouse-north", "sk-bratislava-warehouse-north"),
+        ("docker://shop:v1/base@sha256:ab12", "docker://shop:v1/base@sha256:ab12"),
+    ],
+)
+def test_declared_string_only_loses_certain_secrets(text, expected):
+    assert SecretScanner().declared_text(text) == expected
 
 
 @pytest.mark.security

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from typing import Final
 
-from heliograph._secret_patterns.json_text import is_json, redact_json
+from heliograph._secret_patterns.json_text import redact_json
 from heliograph._secret_patterns.named_values import mask_printed_fields
 from heliograph._secret_patterns.scanner import SecretScanner, redact_text
 from heliograph._secret_patterns.text import strip_colors
@@ -26,6 +26,9 @@ class _PrintedFieldScanner(SecretScanner):
         uncolored = strip_colors(text)
         masked = mask_printed_fields(uncolored, self.keys)
         return redact_text(text if masked == uncolored else masked)
+
+    def may_change(self, text: str) -> bool:
+        return super().may_change(text) or mask_printed_fields(text, self.keys) != text
 
 
 def is_hidden(name: str, value: object) -> bool:
@@ -48,7 +51,7 @@ def mask_rendered_line(text: str) -> str:
     if not scanner.finds_secrets:
         return scanner.text(text)
     scanner = _PrintedFieldScanner(scanner.keys)
-    return redact_json(text, scanner) if is_json(text) else scanner.text(text)
+    return redact_json(text, scanner) or scanner.text(text)
 
 
 def _find_replacements(

@@ -109,6 +109,7 @@ class _MaskingSdkSpan(SdkSpan):
     """An SDK span that redacts values before they are truncated or a processor sees them."""
 
     _sensitive_texts: Sequence[str] = ()
+    span_limits: SpanLimits
 
     def record_exception(
         self, exception: BaseException, attributes: Any = None, *args: Any, **options: Any
@@ -124,11 +125,13 @@ class _MaskingSdkSpan(SdkSpan):
         self.set_attributes({key: value})
 
     def set_attributes(self, attributes: Any) -> None:
-        super().set_attributes(redacted_attributes(attributes))
+        max_length = self.span_limits.max_span_attribute_length
+        super().set_attributes(redacted_attributes(attributes, max_length))
 
     def add_event(self, name: str, attributes: Any = None, timestamp: int | None = None) -> None:
         redactor = current_redactor()
-        super().add_event(redactor.body(name), redactor.attributes(attributes), timestamp)
+        attributes = redactor.attributes(attributes, self.span_limits.max_attribute_length)
+        super().add_event(redactor.body(name), attributes, timestamp)
 
     def set_status(self, status: Status | StatusCode, description: str | None = None) -> None:
         masked = masked_status(status, description, self._sensitive_texts)
@@ -194,7 +197,7 @@ class ApiTracer(Tracer):
                 name,
                 context,
                 kind,
-                redacted_attributes(attributes),
+                redacted_attributes(attributes, self._span_limits.max_span_attribute_length),
                 links,
                 start_time,
                 record_exception,
@@ -207,6 +210,7 @@ class ApiTracer(Tracer):
                     started.request = HandledRequest()
             elif isinstance(started, SdkSpan):
                 with guarded("The masking of exceptions in other libraries' spans"):
+                    vars(started)["span_limits"] = self._span_limits
                     started.__class__ = _MaskingSdkSpan
             return started
         if type(name) is not str or type(kind) is not SpanKind:
