@@ -9,10 +9,9 @@ from dataclasses import dataclass
 import pytest
 
 import heliograph
-from heliograph import Telemetry
+from heliograph import Telemetry, stream
 from heliograph.catalog import Catalog, load_text
 from heliograph.handlers import LogLine, add_context
-from heliograph.stream import Stream
 from tests.support.exporting import exporting, run_script
 from tests.support.known_catalogs import forget_catalogs
 from tests.support.standalone import import_standalone
@@ -66,9 +65,9 @@ def test_handlers_and_snapshots_mask_the_same_fields(source, caplog):
     telemetry.attach("log", "mill.opened", LogLine(catalog=catalog))
     caplog.set_level(logging.INFO)
 
-    with Stream("mill.opened", telemetry=telemetry) as stream:
+    with stream.events("mill.opened", telemetry=telemetry) as snapshots:
         telemetry.execute("mill.opened", {}, OPENED)
-        snapshot = repr(next(stream))
+        snapshot = repr(next(snapshots))
     with heliograph.bind(private_key="quince4471", api_key="south"):
         context = add_context(None, "info", {})
 
