@@ -68,12 +68,17 @@ def test_handlers_and_snapshots_mask_the_same_fields(source, caplog):
     with stream.events("mill.opened", telemetry=telemetry) as snapshots:
         telemetry.execute("mill.opened", {}, OPENED)
         snapshot = repr(next(snapshots))
-    with heliograph.bind(private_key="quince4471", api_key="south"):
-        context = add_context(None, "info", {})
 
     assert "db_password=*** api_key=north access_token=valid wrong_password=2" in caplog.text
     assert "'db_password': '***', 'api_key': 'north', 'access_token': 'valid'" in snapshot
-    assert context == {"private_key": "***", "api_key": "south"}
+
+
+@pytest.mark.security
+def test_log_line_masks_a_bound_credential_unless_it_is_public():
+    Catalog([load_text(MILL)]).govern(Telemetry())
+
+    with heliograph.bind(private_key="quince4471", api_key="south"):
+        assert add_context(None, "info", {}) == {"private_key": "***", "api_key": "south"}
 
 
 def test_credential_that_is_a_tag_keeps_its_series(collector):
