@@ -34,8 +34,9 @@ The ratio is heliograph's result divided by the baseline's. It is bold where hel
 "SDK" is OpenTelemetry's. The [full results](../../benchmarks/results.md) have every case.
 
 {table}
-`otel.instrument()` adds conversion and redaction to an SDK span, and so costs more than one. The
-other rows that record OpenTelemetry data use `otel.configure()`.
+`otel.instrument()` creates the SDK's own span, so it can't be much cheaper than hand-written code:
+the SDK's calls and export alone take 0.94 of the baseline's instructions, and events, conversion
+and redaction come on top. The other rows that record OpenTelemetry data use `otel.configure()`.
 
 The rows for single events and spans run in a tight loop, which understates both sides' cost in an
 application that waits for I/O. Each span has four fields, including an ID, and its rows show CPU

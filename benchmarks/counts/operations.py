@@ -454,8 +454,73 @@ async def logging_records() -> None:
         logging.root.handlers.clear()
 
 
+def charge(frames: int) -> int:
+    """Raise from a deep stack, through alternating lines, which a traceback doesn't abbreviate."""
+    if frames == 1:
+        raise ValueError("declined")
+    if frames % 2:
+        return charge(frames - 1)
+    return 1 + charge(frames - 1)
+
+
+async def log_lines() -> None:
+    """Count records without a handler that prints, whose traceback would hide heliograph's."""
+    import structlog
+
+    flush = configure(auto_instrument=True)
+    log = logging.getLogger("shop.orders")
+    log.setLevel(logging.INFO)
+    log.addHandler(logging.NullHandler())
+    structured = structlog.wrap_logger(log, [structlog.processors.JSONRenderer()]).bind()
+    order_ids = (f"A-{number}" for number in itertools.count(100_000))
+
+    def write_line() -> None:
+        log.info("placed order %s with %d items", next(order_ids), 3)
+
+    def write_json() -> None:
+        structured.info("order placed", order=next(order_ids), items=3, total=9.5, express=True)
+
+    def write_exception() -> None:
+        try:
+            charge(29)
+        except ValueError:
+            log.exception("could not place order %s", next(order_ids))
+
+    # The cost of exporting a traceback would otherwise vary with the temporary directory's name.
+    for function in charge, write_exception:
+        function.__code__ = function.__code__.replace(co_filename=Path(__file__).name)
+    await count("log line, configure()", write_line, flush)
+    await count("structlog's JSON line, configure()", write_json, flush)
+    await count("logged exception with 30 frames, configure()", write_exception, flush)
+
+
+async def unsampled_spans() -> None:
+    from opentelemetry import trace
+
+    os.environ.update(OTEL_TRACES_SAMPLER="parentbased_traceidratio", OTEL_TRACES_SAMPLER_ARG="0")
+    checkout = import_metrics_module()["CHECKOUT"]
+    configure(auto_instrument=True)
+    tracer = trace.get_tracer("shop")
+
+    def declared_span() -> None:
+        with checkout(method="card"):
+            pass
+
+    def api_span() -> None:
+        with tracer.start_as_current_span("checkout", attributes={"method": "card"}):
+            pass
+
+    await count("unsampled API span, as a root", api_span)
+    with tracer.start_as_current_span("request") as parent:
+        assert not parent.is_recording()
+        await count("unsampled API span", api_span)
+        await count("unsampled declared span and its histogram", declared_span)
+
+
 GROUPS = {
     "logging": logging_records,
+    "log-lines": log_lines,
+    "unsampled": unsampled_spans,
     "web": web_service,
     "blocking-cluster": blocking_cluster,
     "blocking-modbus": blocking_modbus,

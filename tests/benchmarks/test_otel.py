@@ -8,6 +8,7 @@ from contextlib import suppress
 
 import pytest
 
+from benchmarks.otel.single_call import CALLS, side_process
 from benchmarks.otel.single_span import SCENARIOS, with_heliograph, with_sdk
 from tests.benchmarks.support import run_module
 from tests.support.collectors import FakeCollector
@@ -26,6 +27,8 @@ THRESHOLDS = {
     "histogram with 100,000 tag values (over the cardinality limit), configure()": 1.60,
     "CPU time of a span and its histogram, configure(), with export": None,
     "CPU time of a span and its histogram, instrument(), in the caller's thread": None,
+    "CPU time of a log line, configure()": None,
+    "CPU time of an unsampled declared span, configure()": None,
 }
 
 
@@ -64,6 +67,19 @@ def test_both_sides_of_a_span_benchmark_export_the_same_items(scenario):
 
     assert (len(spans), len(logs)) == (1, int(scenario.fails))
     assert (spans, logs, metrics) == export_one_span(with_sdk, scenario)
+
+
+@pytest.mark.parametrize("side", ["heliograph", "sdk"])
+def test_both_sides_of_the_single_calls_export_only_their_log_records(side):
+    with FakeCollector() as collector:
+        with side_process(side, collector.endpoint()) as time_round:
+            for name in CALLS:
+                time_round(name, 1)
+        line, exception = [log for log in collector.logs if "order" in str(log.body)]
+
+        assert collector.spans == []
+    assert line.body.startswith("placed order")
+    assert exception.attributes["exception.stacktrace"].count('  File "') == 30
 
 
 def test_metrics_are_compared_with_both_forms_of_prometheus_client():
