@@ -121,8 +121,9 @@ class SecretScanner(NamedTuple):
         """Redact a string that a catalog declares, which loses nothing that could be data."""
         if not may_change_declared(text):
             return text
-        text = redact_urls_in(text)
-        return patterns.redact_certain_secrets(text) if self.finds_secrets else text
+        if not self.finds_secrets:
+            return redact_urls_in(text)
+        return _DeclaredRules().text(text)
 
     def hides(self, key: str, value: object) -> bool:
         """Return whether a field's whole value must be masked."""
@@ -253,6 +254,22 @@ class SecretScanner(NamedTuple):
             return self.text(text)
         redacted = self.text(text)
         return None if redacted == text else redacted
+
+
+class _DeclaredRules:
+    """The rules for a declared string. If that is JSON, they apply to each string in it."""
+
+    def text(self, text: str) -> str:
+        return redact_json(text, self) or patterns.redact_certain_secrets(redact_urls_in(text))
+
+    def may_change(self, text: str) -> bool:
+        return may_change_declared(text)
+
+    def hides(self, key: str, value: object) -> bool:  # noqa: ARG002 - the protocol's
+        return False
+
+    def hides_next_item(self, item: object, *, is_pair: bool) -> bool:  # noqa: ARG002 - as above
+        return False
 
 
 redact_text: Final = SecretScanner().text

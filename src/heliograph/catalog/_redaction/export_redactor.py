@@ -176,6 +176,8 @@ class ExportRedactor:
 
     def body(self, body: Any, max_length: int | None = None) -> Any:
         """Like `message`, for another library's value, which has a length limit."""
+        if body is None:
+            return None
         if type(body) is str and len(body) <= MAX_SHORT_TEXT_LENGTH and max_length is None:
             return self.message(body)  # a fast path
         return self._limit("a message", body, max_length, self.message)
