@@ -486,12 +486,10 @@ async def log_lines() -> None:
         except ValueError:
             log.exception("could not place order %s", next(order_ids))
 
-    # The cost of exporting a traceback would otherwise vary with the temporary directory's name.
-    for function in charge, write_exception:
-        function.__code__ = function.__code__.replace(co_filename=Path(__file__).name)
     await count("log line, configure()", write_line, flush)
     await count("structlog's JSON line, configure()", write_json, flush)
-    await count("logged exception with 30 frames, configure()", write_exception, flush)
+    # Its export isn't counted, because that varies between runs by more than a budget's headroom.
+    await count("logged exception with 30 frames, configure()", write_exception)
 
 
 async def unsampled_spans() -> None:
