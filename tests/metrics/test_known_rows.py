@@ -14,6 +14,7 @@ from heliograph import metrics
 from heliograph._core import declared_catalogs
 from heliograph.metrics import Aggregate
 from heliograph.metrics._series import event_functions
+from tests.metrics.support import FakeWorker
 from tests.support.mill import import_mill, render_mill
 from tests.support.processes import run_python
 
@@ -151,6 +152,24 @@ def test_removing_a_series_keeps_those_with_the_same_first_tag(mill):
         mill.FILLED(level=2.0, grain="oat")
 
     assert [point.value for point in aggregate.collect()[0].points] == [2.0]
+
+
+def test_exemplar_is_not_written_to_a_slot_that_the_worker_has_left(tmp_path):
+    worker = FakeWorker(tmp_path, exemplar=lambda: (1, 2))
+
+    def leave_before_the_exemplar(frame, event, _):
+        if event == "call" and frame.f_code.co_name == "show_exemplar":
+            worker.aggregate.clear()
+
+    previous = sys.getprofile()
+    sys.setprofile(leave_before_the_exemplar)
+    try:
+        worker.emit(1, country="de")
+    finally:
+        sys.setprofile(previous)
+
+    exemplars = {metric.name: metric.points[0].exemplars for metric in worker.aggregate.collect()}
+    assert exemplars["shop.orders"] == ()
 
 
 @pytest.mark.medium

@@ -12,7 +12,7 @@ import pytest
 from opentelemetry.sdk.metrics.export import MetricExporter, MetricExportResult
 
 import heliograph
-from heliograph import Error, Ok, otel
+from heliograph import Error, Ok, metrics, otel
 from heliograph._core import declared_catalogs
 from heliograph.catalog._redaction.sensitive_values import sensitive_texts
 from heliograph.web._history import History
@@ -20,6 +20,7 @@ from heliograph.web._history.recorder import Recorder
 from tests.support.exporting import run_script
 from tests.support.mill import generated_calls, import_mill
 from tests.support.processes import REPOSITORY
+from tests.support.scraping import scrape
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 
@@ -43,6 +44,44 @@ def test_log_event_and_span_without_a_receiver_take_a_shortcut(mill, fields):
     with otel.configure("none"):
         assert generated_calls(lambda: grind(mill, **fields)) == ["emit"]
         assert generated_calls(lambda: run_job(mill, **fields)) == ["stop"]
+
+
+@pytest.mark.parametrize(
+    ("name", "is_replacement"), [("kiln.firing.duration", True), ("kiln.time", False)]
+)
+def test_undeclared_span_takes_a_shortcut_if_a_definition_replaces_its_histogram(
+    telemetry, name, is_replacement
+):
+    firing = telemetry.spanning("kiln.firing")
+    duration = metrics.histogram(name, event=firing, measurement="duration", unit="s")
+
+    def fire():
+        with firing():
+            pass
+
+    with otel.configure("none", metrics=[duration], undeclared="export", telemetry=telemetry):
+        assert (generated_calls(fire) == ["stop"]) is is_replacement
+        assert scrape("kiln_firing_duration_seconds_count") == {
+            "kiln_firing_duration_seconds_count": 3
+        }
+
+
+def test_undeclared_span_with_a_shortcut_reaches_a_later_live_page(telemetry, tmp_path):
+    firing = telemetry.spanning("kiln.firing")
+    duration = metrics.histogram("kiln.firing.duration", event=firing, unit="s")
+    history = History(tmp_path / "page.sqlite")
+
+    def fire():
+        with firing():
+            pass
+
+    with otel.configure("none", metrics=[duration], undeclared="export", telemetry=telemetry):
+        assert generated_calls(fire) == ["stop"]
+        with closing(Recorder(history)):
+            fire()
+
+    traces = history.latest(0, {"traces": 100, "kept": 0, "logs": 0, "series": 0})["traces"]
+    assert [summary["name"] for summary in traces] == ["kiln.firing"]
 
 
 @pytest.mark.security

@@ -31,7 +31,7 @@ events:
   mill.filled: {brief: A silo is filled, measurements: [level], metadata: [grain]}
   mill.closed: {brief: A silo is closed, metadata: [grain]}
 spans:
-  mill.job: {brief: A job, metadata: [grain]}
+  mill.job: {brief: A job, metadata: [grain], stop: {metadata: ["result?"]}}
 metrics:
   mill.runs: {brief: Runs, instrument: counter, event: mill.ground, tags: [grain]}
   mill.weights:
@@ -40,7 +40,7 @@ metrics:
     event: mill.ground
     measurement: weight
     buckets: [1, 2]
-    tags: [numbers, tenant]
+    tags: [numbers, tenant, error.type]
   mill.level:
     brief: Level
     instrument: gauge
@@ -55,7 +55,7 @@ metrics:
     measurement: duration
     unit: s
     buckets: [1]
-    tags: [grain, tenant]
+    tags: [grain, tenant, error.type]
 """
 
 

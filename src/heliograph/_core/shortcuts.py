@@ -56,7 +56,7 @@ class ShortcutRequest:
         """Return a shortcut if all handlers but one are idle, and that one offers a shortcut."""
         working = []
         for _, _, attached in self.entries:
-            keys = None if attached.idle_keys is None else attached.idle_keys()
+            keys = None if attached.idle_keys is None else attached.idle_keys(self.handle.name)
             if keys is None:
                 working.append(attached)
             else:

@@ -474,19 +474,18 @@ class _Histogram(Distribution):
             int_bound += 1
         return int_bound
 
-    def bucket(self, value: Number) -> int:
-        if value.__class__ is int:
-            return bisect_left(self.integer_bounds, value)
+    def _find_float_bucket(self, value: float) -> int:
         return bisect_left(self.bounds, self.export(value))
 
     def blank(self) -> list[Any]:
         return [*[0] * self.total, 0, inf, -inf]
 
     def _bucket_expression(self, value: str, name: Name) -> str:
-        # This inlines `bucket`, except for floats that have to be converted to the metric's unit.
+        # Only floats have to be converted to the metric's unit.
         index = f"{name('bisect', bisect_left)}({name('bounds', self.integer_bounds)}, {value})"
         if self.times != self.by:
-            index += f" if {value}.__class__ is int else {name('bucket', self.bucket)}({value})"
+            find_bucket = name("bucket", self._find_float_bucket)
+            index += f" if {value}.__class__ is int else {find_bucket}({value})"
         return index
 
     def statements(self, accessors: NumberAccessors, value: str, name: Name) -> list[str]:

@@ -59,6 +59,17 @@ def as_tag(value: str) -> str | None:
     return as_text(value) or None
 
 
+def normalize_key(key: tuple[Any, ...]) -> tuple[Any, ...]:
+    """Return a series key in which each string has been passed through `as_tag`."""
+    # Every event beyond the cardinality limit gets here, so the usual strings avoid the calls.
+    for part in key:
+        if part.__class__ is str and not (
+            0 < len(part) <= MAX_TAG_LENGTH and part.isascii() and "://" not in part
+        ):
+            return tuple([as_tag(tag) if tag.__class__ is str else tag for tag in key])
+    return key
+
+
 def convert_tag(value: Any, kind: TagType | None) -> TagValue:
     """Convert a value to `kind` (None keeps its type), or raise `InvalidTagError`."""
     value = unwrapped(value)

@@ -135,7 +135,8 @@ class _ShortcutGenerator(HandlerGenerator):
         self._metadata_keys.add(key)
         default = "None"
         if key in self._bound_keys:
-            default = f"{self.names('bound', bound)}().get({key!r})"
+            fields = f"(fields := {self.names('bound', bound)}())"
+            default = f"(fields[{key!r}] if {key!r} in {fields} else None)"  # faster than `get`
         if self._is_stop:
             return f"metadata[{key!r}] if {key!r} in metadata else {default}"
         parameter = self._parameter(key)

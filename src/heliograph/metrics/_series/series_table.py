@@ -47,11 +47,11 @@ from heliograph.metrics._series.redaction import NO_REDACTION, MetricRedaction, 
 from heliograph.metrics._series.update_statements import sampler, updater
 from heliograph.metrics._tag_values import (
     InvalidTagError,
-    as_tag,
     as_text,
     convert_tag,
     key_of,
     matches_any,
+    normalize_key,
     tags_of,
 )
 
@@ -168,14 +168,8 @@ class Table:
         """
         if self.mirror is not None:
             self._adopt_rows()
+        key = normalize_key(key)  # an empty, redacted or truncated string shares the result's row
         row = self.rows.get(key)
-        if row is None:
-            for part in key:
-                if part.__class__ is str and as_tag(part) != part:
-                    # An empty, redacted, truncated or escaped string shares the result's row.
-                    key = tuple([as_tag(tag) if tag.__class__ is str else tag for tag in key])
-                    row = self.rows.get(key)
-                    break
         if row is None:
             if len(self.rows) >= self.limit:
                 return self.get_overflow_row()

@@ -109,14 +109,21 @@ def function_text(name: str, arguments: str, body: Sequence[str]) -> str:
 
 def build_function(source: str, names: Mapping[str, object]) -> FunctionType:
     """Compile the result of `function_text`, with `names` as its globals."""
-    # Each function gets a copy of the code, because CPython adapts code to its globals.
-    return FunctionType(_compile_source(source).replace(), dict(names))
+    # Each function gets a copy of the code, because CPython adapts code to its globals. It also
+    # only optimizes the calls to a function that a `def` statement has created.
+    module = _compile_source(source)
+    constants = [
+        item.replace() if isinstance(item, CodeType) else item for item in module.co_consts
+    ]
+    defined: dict[str, FunctionType] = {}
+    exec(module.replace(co_consts=tuple(constants)), dict(names), defined)  # noqa: S102 - external strings enter only through repr
+    (function,) = defined.values()
+    return function
 
 
 @lru_cache(maxsize=1024)  # bridges with the same catalogs share the compiled code
 def _compile_source(source: str) -> CodeType:
-    module = compile(source, "<heliograph.metrics>", "exec")
-    return next(constant for constant in module.co_consts if isinstance(constant, CodeType))
+    return compile(source, "<heliograph.metrics>", "exec")
 
 
 def indented(lines: Sequence[str]) -> list[str]:

@@ -273,14 +273,17 @@ class LogBridge:
             if event.kind == "point" or not self.has_span_bridge:
                 handler_id = (self._handler_id, event.name)
                 handler = deferred(partial(self._create_handler, event.name))
-                idle_keys = None if self._demand is None else partial(self._idle_keys, event)
-                self._telemetry._attach_export(handler_id, event.name, handler, idle_keys=idle_keys)
+                self._telemetry._attach_export(
+                    handler_id, event.name, handler, idle_keys=self._idle_keys
+                )
                 self._attached.append(handler_id)
 
-    def _idle_keys(self, event: EventSpec) -> list[str] | None:
+    def _idle_keys(self, name: str) -> list[str] | None:
         """Return the keys of an event's outcome if nothing receives log records, or else None."""
-        is_idle = self._demand is not None and not self._demand.has_receiver()
-        return [key for key, _ in outcome_fields(event)] if is_idle else None
+        if self._demand is None or self._demand.has_receiver():
+            return None
+        event, _ = self._logged[name]
+        return [key for key, _ in outcome_fields(event)]
 
     def _create_handler(self, name: str, policy: Policy) -> Handler:
         event, send = self._logged[name]

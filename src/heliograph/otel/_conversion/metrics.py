@@ -90,8 +90,9 @@ def sampled_span() -> Callable[..., tuple[int, int] | None]:
             restart_after_fork()
         if context is None:
             context = current()
-        # An empty context is common, and `get` is faster than `in` for a subclass of dict.
-        span: object = context.get(CURRENT_SPAN) if context else None
+        if not context:
+            return None
+        span: object = context.get(CURRENT_SPAN)  # faster than `in` for a subclass of dict
         if span is None:
             return None
         if isinstance(span, SpanIds) and not span.left_behind:

@@ -316,7 +316,7 @@ class SpanBridge:
                 _standby_stop_handler(keys),
                 _RUNS_LAST,
                 lambda name: not standby(name),
-                lambda: keys,
+                lambda _: keys,
             )
         for stage, event, priority, selects in stages:
             handler = deferred(partial(_handler_at, handlers, stage))

@@ -127,7 +127,20 @@ class UndeclaredEvents:
         def selects(event: str) -> bool:
             return wanted(event) and not self._is_on_standby(event)
 
-        return telemetry._observe_quietly(export, selects).close
+        return telemetry._observe_quietly(export, selects, self._idle_keys).close
+
+    def _idle_keys(self, event: str) -> list[str] | None:
+        """Return the keys of the outcome if this ends a span on standby that has no histogram."""
+        name, _, stage = event.rpartition(".")
+        if stage != "stop" or not self._is_on_standby(f"{name}.start"):
+            return None
+        return None if self._records_duration(name) else [use.key for use in _OUTCOME_FIELDS]
+
+    def _records_duration(self, span: str) -> bool:
+        """Return whether a span gets a duration histogram, which a definition can replace."""
+        catalog = catalog_name(span.partition(".")[0], self._declared_names)
+        is_replaced = self._defined.clashes(duration_metric(catalog, span), "s", "histogram")
+        return self._metrics is not None and not is_replaced
 
     def _is_on_standby(self, event: str) -> bool:
         """Return whether this is an unneeded start event. End events also record the duration."""
@@ -218,8 +231,7 @@ class UndeclaredEvents:
             )
         else:
             on_exception = self._log_handler(exception)
-        is_replaced = self._defined.clashes(duration_metric(catalog, name), "s", "histogram")
-        if self._metrics is not None and not is_replaced:
+        if self._records_duration(name):
             metric = self._create_histogram(name, catalog)
             on_stop = self._with_duration(metric, stop, on_stop)
             on_exception = self._with_duration(metric, exception, on_exception)
