@@ -45,7 +45,15 @@ HEADLINES = (
         in_readme=True,
     ),
     Headline("Increment a counter", "increment a counter", _WITH_LABELS, in_readme=True),
-    Headline("The same, in 8 threads", "increment a counter in 8 threads", _WITH_LABELS),
+    Headline(
+        "The same, without `log: false`", "increment a counter without `log: false`", _WITH_LABELS
+    ),
+    Headline(
+        "The same, also exporting its log record",
+        "increment a counter without `log: false`, and export its log record",
+        _WITH_LABELS,
+    ),
+    Headline("Increment a counter in 8 threads", "increment a counter in 8 threads", _WITH_LABELS),
     Headline(
         "Increment a counter with an enum as a tag",
         "increment a counter with an enum as a tag",

@@ -44,7 +44,8 @@ time. A span without a catalog also records a duration histogram, and a failing 
 Their export is a flush over OTLP/HTTP after every 200 spans. The rows for FastAPI, startup and the
 gateway include the export too. The log record's row and the Modbus rows don't, and the latter time
 a whole read from a simulated device on loopback. The counter and the gauge have two tags, and are
-recorded by calling an event's handle. The full results also compare a pre-bound child of
+recorded by calling the handle of an event with `log: false`, under `otel.configure("none")`. By
+default, an exported event is also a log record. The full results also compare a pre-bound child of
 prometheus_client, which is faster still.
 
 ## Method

@@ -20,6 +20,7 @@ import sys
 import threading
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager, suppress
+from http import HTTPMethod
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 from unittest.mock import patch
@@ -42,13 +43,16 @@ brief: A shop
 fields:
   method: {type: string, brief: Payment method}
   amount: {type: int, unit: "{cent}", brief: Amount}
+  tenant: {type: string, brief: Tenant, context: local}
 events:
   shop.visited: {brief: A visit, metadata: [method], log: false}
   shop.paid: {brief: A payment, measurements: [amount], metadata: [method], log: false}
+  shop.billed: {brief: A bill, metadata: [method]}
 spans:
   shop.checkout: {brief: A checkout, metadata: [method]}
 metrics:
   shop.visits: {brief: Visits, instrument: counter, event: shop.visited, tags: [method]}
+  shop.bills: {brief: Bills, instrument: counter, event: shop.billed, tags: [method, tenant]}
   shop.amount:
     brief: Amounts
     instrument: histogram
@@ -371,6 +375,11 @@ async def metric_events() -> None:
     assert visited.handlers, "the bridge didn't find the catalog"
     await count("counter, by calling the handle", lambda: visited(method="card"))
     await count("histogram, by calling the handle", lambda: paid(amount=1250, method="card"))
+    await count("counter, by execute", lambda: heliograph.execute(visited, {}, {"method": "card"}))
+    await count("counter with an enum as a tag", lambda: visited(method=HTTPMethod.GET))
+    with heliograph.span("probe.order"):
+        await count("counter in a sampled span", lambda: visited(method="card"))
+        await count("histogram in a sampled span", lambda: paid(amount=1250, method="card"))
 
 
 async def without_collector() -> None:
@@ -381,6 +390,7 @@ async def without_collector() -> None:
     module = import_metrics_module()
     checkout = module["CHECKOUT"]
     paid = module["PAID"]
+    billed = module["BILLED"]
     amount = np.int64(1250)
     otel.configure("none", undeclared="export")
 
@@ -395,6 +405,9 @@ async def without_collector() -> None:
     await count('timed block, configure("none")', time_block)
     await count('timed block without a catalog, configure("none")', time_undeclared_block)
     await count("histogram of a NumPy value", lambda: paid(amount=amount, method="card"))
+    await count('counter of a log event, configure("none")', lambda: billed(method="card"))
+    with heliograph.bind(tenant="acme"):
+        await count("counter with a bound field", lambda: billed(method="card"))
 
 
 async def with_instrument() -> None:

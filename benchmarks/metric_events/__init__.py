@@ -1,11 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compare metrics with prometheus_client's, as each library's documentation writes them.
 
-heliograph's side calls the handles of a generated module after `otel.configure()`. For the counter
-that is defined in code, it calls `heliograph.execute` instead. Each metric has two tags.
+heliograph's side calls the handles of a generated module after `otel.configure("none")`. For the
+counter that is defined in code, it calls `heliograph.execute` instead. Each metric has two tags.
 prometheus_client looks up its labels in every call, or once in advance, which is called a pre-bound
 child. The scrapes call each library's WSGI application with the headers that Prometheus sends.
 prometheus_client's `_created` series are disabled, because heliograph has none.
+
+The events set `log: false`, except in the two rows that say otherwise. By default, an event is also
+a log record if something receives those. The row for that case includes a flush to an exporter
+that discards the records. prometheus_client has no equivalent of the record.
 
 The timed block is a span with a duration histogram. Under `configure("none")`, nothing receives the
 span, so both sides do the same work. With `"traces"` in `signals`, heliograph also records the span
@@ -15,7 +19,7 @@ for tracing, which prometheus_client doesn't.
 from __future__ import annotations
 
 import gzip
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from http import HTTPMethod
@@ -24,6 +28,7 @@ from typing import Any
 
 import numpy as np
 import prometheus_client
+from opentelemetry.sdk._logs.export import LogRecordExporter, LogRecordExportResult
 
 from benchmarks.harness import Baseline, Case, Effort, Row, Side, measure
 from heliograph import Span, execute, metrics, otel, web
@@ -48,12 +53,14 @@ fields:
   value: {{type: float, unit: s, brief: Value}}
 events:
   depot.called: {{brief: A call, metadata: [route, method], log: false}}
+  depot.logged: {{brief: A call that is also logged, metadata: [route, method]}}
   depot.lagged: {{brief: A lag, measurements: [value], metadata: [route, method], log: false}}
   depot.waited: {{brief: A wait, measurements: [value], metadata: [route, method], log: false}}
 spans:
   depot.job: {{brief: A job, metadata: [route, method]}}
 metrics:
   depot.calls: {{brief: Calls, instrument: counter, event: depot.called, tags: [route, method]}}
+  depot.logs: {{brief: Calls, instrument: counter, event: depot.logged, tags: [route, method]}}
   depot.lag:
     brief: Lag
     instrument: gauge
@@ -87,6 +94,22 @@ WITH_LABELS = "prometheus_client, labels()"
 PRE_BOUND = "prometheus_client, pre-bound child"
 
 WsgiApplication = Callable[[Mapping[str, Any], Callable[..., object]], Iterable[bytes]]
+
+
+class CountingLogExporter(LogRecordExporter):
+    """A log exporter that counts the records and discards them."""
+
+    count = 0
+
+    def export(self, batch: Sequence[object]) -> LogRecordExportResult:
+        self.count += len(batch)
+        return LogRecordExportResult.SUCCESS
+
+    def force_flush(self, timeout_millis: int = 0) -> bool:
+        return True
+
+    def shutdown(self) -> None:
+        pass
 
 
 def repeated(call: Callable[[], object]) -> Side:
@@ -130,6 +153,8 @@ def rows(effort: Effort) -> Iterator[Row]:
     )
 
     count = repeated(lambda: called(route="orders", method="GET"))
+    logged = module["LOGGED"]
+    count_logged = repeated(lambda: logged(route="orders", method="GET"))
     count_with_labels = repeated(lambda: calls.labels("orders", "GET").inc())
     get = HTTPMethod.GET
     scalar = np.float64(0.07)
@@ -138,34 +163,40 @@ def rows(effort: Effort) -> Iterator[Row]:
             "increment a counter",
             count,
             [
-                Baseline(WITH_LABELS, count_with_labels, 1.1),
+                Baseline(WITH_LABELS, count_with_labels, 0.55),
                 Baseline(PRE_BOUND, repeated(lambda: bound_calls.inc(1)), None),
             ],
             times=5000,
         ),
         Case(
+            "increment a counter without `log: false`",
+            count_logged,
+            [Baseline(WITH_LABELS, count_with_labels, 0.55)],
+            times=5000,
+        ),
+        Case(
             "increment a counter that is defined in code",
             repeated(lambda: execute("yard.called", {}, {"route": "orders", "method": "GET"})),
-            [Baseline(WITH_LABELS, count_with_labels, 1.1)],
+            [Baseline(WITH_LABELS, count_with_labels, 1.0)],
             times=5000,
         ),
         Case(
             "increment a counter with an enum as a tag",
             repeated(lambda: called(route="orders", method=get)),
-            [Baseline(WITH_LABELS, repeated(lambda: calls.labels("orders", get).inc()), 1.1)],
+            [Baseline(WITH_LABELS, repeated(lambda: calls.labels("orders", get).inc()), 0.6)],
             times=5000,
         ),
         Case(
             "increment a counter with an empty tag",
             repeated(lambda: called(route="orders", method="")),
-            [Baseline(WITH_LABELS, repeated(lambda: calls.labels("orders", "").inc()), 1.1)],
+            [Baseline(WITH_LABELS, repeated(lambda: calls.labels("orders", "").inc()), 1.0)],
             times=5000,
         ),
         Case(
             "set a gauge",
             repeated(lambda: lagged(value=0.07, route="orders", method="GET")),
             [
-                Baseline(WITH_LABELS, repeated(lambda: lag.labels("orders", "GET").set(0.07)), 1.1),
+                Baseline(WITH_LABELS, repeated(lambda: lag.labels("orders", "GET").set(0.07)), 0.6),
                 Baseline(PRE_BOUND, repeated(lambda: bound_lag.set(0.07)), None),
             ],
             times=5000,
@@ -175,7 +206,7 @@ def rows(effort: Effort) -> Iterator[Row]:
             repeated(lambda: waited(value=0.07, route="orders", method="GET")),
             [
                 Baseline(
-                    WITH_LABELS, repeated(lambda: wait.labels("orders", "GET").observe(0.07)), 1.15
+                    WITH_LABELS, repeated(lambda: wait.labels("orders", "GET").observe(0.07)), 0.55
                 ),
                 Baseline(PRE_BOUND, repeated(lambda: bound_wait.observe(0.07)), None),
             ],
@@ -186,7 +217,7 @@ def rows(effort: Effort) -> Iterator[Row]:
             repeated(lambda: waited(value=scalar, route="orders", method="GET")),
             [
                 Baseline(
-                    WITH_LABELS, repeated(lambda: wait.labels("orders", "GET").observe(scalar)), 1.2
+                    WITH_LABELS, repeated(lambda: wait.labels("orders", "GET").observe(scalar)), 1.0
                 )
             ],
             times=5000,
@@ -194,13 +225,13 @@ def rows(effort: Effort) -> Iterator[Row]:
         Case(
             "set a gauge to a NumPy value",
             repeated(lambda: lagged(value=scalar, route="orders", method="GET")),
-            [Baseline(WITH_LABELS, repeated(lambda: lag.labels("orders", "GET").set(scalar)), 1.2)],
+            [Baseline(WITH_LABELS, repeated(lambda: lag.labels("orders", "GET").set(scalar)), 1.0)],
             times=5000,
         ),
         Case(
             f"increment a counter in {THREADS} threads",
             in_threads(count),
-            [Baseline(WITH_LABELS, in_threads(count_with_labels), 1.5)],
+            [Baseline(WITH_LABELS, in_threads(count_with_labels), 1.0)],
             times=80_000,  # each thread must outlast several of the interpreter's time slices
         ),
     ]
@@ -212,7 +243,25 @@ def rows(effort: Effort) -> Iterator[Row]:
             waited(value=0.07, route=f"/orders/{number}", method="GET")
             wait.labels(f"/orders/{number}", "GET").observe(0.07)
         yield from scrape_rows(web.wsgi(), prometheus_client.make_wsgi_app(), effort)
+    yield from log_record_rows(count_logged, count_with_labels, effort)
     yield from timed_block_rows(module["JOB"], effort)
+
+
+def log_record_rows(count: Side, theirs: Side, effort: Effort) -> Iterator[Row]:
+    """Measure a counter whose event is also exported as a log record."""
+    exporter = CountingLogExporter()
+    with otel.configure("none", exporters={"logs": exporter}) as bridge:
+
+        def ours(times: int) -> None:
+            count(times)
+            bridge.flush()
+
+        name = "increment a counter without `log: false`, and export its log record"
+        case = Case(name, ours, [Baseline(WITH_LABELS, theirs, None)], times=500)
+        yield from measure(case, effort)
+        result = bridge.flush()
+    if not exporter.count or result.dropped["logs"]:
+        raise RuntimeError(f"{name}: not every record was exported: {result}")
 
 
 def timed_block_rows(job: Span[Any, Any], effort: Effort) -> Iterator[Row]:
@@ -232,9 +281,9 @@ def timed_block_rows(job: Span[Any, Any], effort: Effort) -> Iterator[Row]:
                 pass
 
     setups: list[tuple[str, dict[str, Any], float | None]] = [
-        ("time a block", {}, 1.0),
+        ("time a block", {}, 0.85),
         ("time a block and record its span", {"signals": ["traces", "metrics"]}, None),
-        ('time a block, `signals=["metrics"]`', {"signals": ["metrics"]}, 1.1),
+        ('time a block, `signals=["metrics"]`', {"signals": ["metrics"]}, 0.85),
     ]
     for name, options, goal in setups:
         with otel.configure("none", **options):

@@ -89,16 +89,18 @@ def test_metrics_are_compared_with_both_forms_of_prometheus_client():
     assert done.returncode == 0, done.stderr
     rows = json.loads(done.stdout)["metric_events"]["rows"]
     goals = {(row["case"], row["baseline"]): row["threshold"] for row in rows}
-    assert goals["increment a counter", "prometheus_client, labels()"] == 1.1
     assert goals["increment a counter", "prometheus_client, pre-bound child"] is None
-    for case in (
-        "increment a counter with an enum as a tag",
-        "increment a counter with an empty tag",
-        "set a gauge",
-        'time a block, `signals=["metrics"]`',
-    ):
-        assert goals[case, "prometheus_client, labels()"] == 1.1
-    assert goals["time a block", "prometheus_client, labels()"] == 1.0
+    for case, goal in {
+        "increment a counter": 0.55,
+        "increment a counter without `log: false`": 0.55,
+        "increment a counter without `log: false`, and export its log record": None,
+        "increment a counter with an enum as a tag": 0.6,
+        "increment a counter with an empty tag": 1.0,
+        "set a gauge": 0.6,
+        "time a block": 0.85,
+        'time a block, `signals=["metrics"]`': 0.85,
+    }.items():
+        assert goals[case, "prometheus_client, labels()"] == goal
     assert goals["time a block and record its span", "prometheus_client, labels()"] is None
     assert goals["record a NumPy value in a histogram", "prometheus_client, labels()"] == 1.2
     assert goals["increment a counter in 8 threads", "prometheus_client, labels()"] == 1.5
