@@ -260,6 +260,8 @@ def test_each_part_of_the_policy_is_sent_unless_it_is_local():
             ["sensitive_context", "sensitive_attributes", "unexported_bindings"], ("a",)
         ),
         "sensitive_bindings": ["d"],
+        "public_metadata": by_event,
+        "public_context": ["e"],
         "unexported_context": {"other": ["b"]},
         "context_attributes": {"c": ["url.full"]},
         "expected": {"model.fit": ["KeyError"]},

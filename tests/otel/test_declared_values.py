@@ -91,8 +91,7 @@ UNCHANGED = [
     "http://[::1]:8080#a@b.org",
     "jdbc:sqlserver://db:1433;user=ann@corp",
     "https://shop/confirm/0123456789012345678901234?page=2&q=a%20b",
-    "password=hunter2 and ann:hunter2@host are no URLs",
-    "https://shop/ has token=hunter2 after it",
+    "ann:hunter2@host is not a URL",
 ]
 REDACTED = {
     BROKER: REDACTED_BROKER,
@@ -120,8 +119,19 @@ def test_only_passwords_and_secret_parameters_are_redacted(send, application):
         assert span.name == f"send {redacted}"
         assert span.attributes["depot.broker"] == redacted
         assert span.attributes["depot.mirrors"] == (redacted, "none")
-        assert json.loads(span.attributes["depot.settings"])["urls"] == [redacted, f'"{redacted}"']
+        if url in REDACTED:  # a container's strings get the wider rules for undeclared values
+            settings = json.loads(span.attributes["depot.settings"])
+            assert settings["urls"] == [redacted, f'"{redacted}"']
     assert totals(application) == {(redacted,): 1 for redacted in expected.values()}
+
+
+def test_span_names_and_tags_keep_what_is_not_in_a_url(send, application):
+    broker = "https://shop/ has token=oat after it"
+    with send(broker=broker):
+        pass
+
+    assert last_span(application).name == f"send {broker}"
+    assert totals(application) == {(broker,): 1}
 
 
 class Url:

@@ -140,7 +140,7 @@ def substitute(
 
 
 def find_all(pattern: re.Pattern[str], text: str) -> abc.Iterable[str]:
-    """Return what a pattern's only group matches, in any order and at least once."""
+    """Return each match of a pattern's only group at least once, in any order."""
     if len(text) <= MAX_BULK_LENGTH:
         return set(pattern.findall(text))
     return (match[1] for match in pattern.finditer(text))
@@ -274,7 +274,8 @@ def redact_path_tokens(text: str) -> str:
     No route is known for a link in `?next=`, or if middleware redirects a request.
     """
     if "/bot" in text or "/services/" in text or "/webhooks/" in text:
-        text = substitute(_compile(_API_PATH), lambda path: path[1] + REDACTED, text)
+        api_path = _compile(_API_PATH)
+        text = substitute(api_path, lambda path: path[1] + REDACTED, text)
     return substitute(_compile(_ONE_TIME_PATH), _redact_link_tokens, text)
 
 

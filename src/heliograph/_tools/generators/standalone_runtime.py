@@ -1181,9 +1181,9 @@ def _to_json_value(value: Any, hidden: Sequence[str], urls: UrlRules) -> Any:
             for key, item in value.items()
         }
     if issubclass(type(value), (list, tuple)):
-        is_pair = len(value) == 2 and type(value[0]) is str and " " not in value[0]
-        if is_pair and hides(*value):
-            return [value[0], "***"]
+        name = value[0] if len(value) == 2 and type(value[0]) is str else ""
+        if name.replace("-", "_").isidentifier() and hides(*value):
+            return [name, "***"]
         return [convert(item) for item in value]
     if value is None or issubclass(type(value), (str, int, float)):
         return value
