@@ -9,7 +9,7 @@ from dataclasses import dataclass
 import pytest
 
 import heliograph
-from heliograph import Telemetry, stream
+from heliograph import Telemetry, otel, stream
 from heliograph.catalog import Catalog, load_text
 from heliograph.handlers import LogLine, add_context
 from tests.support.exporting import exporting, run_script
@@ -79,6 +79,24 @@ def test_log_line_masks_a_bound_credential_unless_it_is_public():
 
     with heliograph.bind(private_key="quince4471", api_key="south"):
         assert add_context(None, "info", {}) == {"private_key": "***", "api_key": "south"}
+
+
+@pytest.mark.security
+def test_bound_credential_of_a_catalog_that_is_not_exported_is_omitted(application):
+    telemetry = Telemetry()
+    Catalog([load_text(MILL)]).govern(telemetry)
+
+    with (
+        otel.instrument(
+            Catalog([]), telemetry=telemetry, undeclared="export", **application.providers()
+        ),
+        heliograph.bind(private_key="quince4471", api_key="south"),
+        telemetry.span("shop.pay"),
+    ):
+        pass
+
+    [span] = application.spans.get_finished_spans()
+    assert span.attributes == {"api_key": "south"}
 
 
 def test_credential_that_is_a_tag_keeps_its_series(collector):

@@ -63,7 +63,7 @@ ACCEPTED = [
         "The same goes for a bound field, except in log lines, which may be exported.",
     ),
     Accepted(
-        "bound: unexported field|bound: URL password",
+        "bound: unexported field|bound: URL password|bound: field with a credential's name",
         "baggage",
         "The application has asked to propagate these fields, and only sensitive ones are omitted.",
     ),

@@ -8,6 +8,7 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from logging.handlers import MemoryHandler
+from string.templatelib import Interpolation, Template
 from typing import NamedTuple
 
 from opentelemetry import metrics, trace
@@ -219,7 +220,7 @@ _ALL_KINDS: Sequence[Kind] = [
     Kind("logging: extra with a key prefix", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"user": c.public.text, "using": f"sk-{c.private.text}{'Q7' * 10}"})),
     Kind("logging: extra with an AWS access key ID", Route.LOGS, lambda _, c: _log.warning("signed in", extra={"user": c.public.text, "using": f"AKIA{c.private.number}EXAMPLE"})),
     Kind("logging: message with a URL password", Route.LOGS, lambda _, c: _log.warning("cannot reach %s", c.url)),
-    Kind("logging: message with a t-string", Route.LOGS, lambda _, c: _log.warning("got %s", t"{c.public.text} pwd={c.private.text}")),
+    Kind("logging: message with a t-string", Route.LOGS, lambda _, c: _log.warning("got %s", Template(f"{c.public.text} pwd=", Interpolation(c.private.text, "value")))),
     Kind("library: attribute with a secret name", Route.SPANS, lambda _, c: _library_span(c.fields("user.name", "user.password"))),
     Kind("library: URL password in a span", Route.SPANS, lambda _, c: _library_span({"url.full": c.url})),
     Kind("library: URL password in a metric", Route.EXPORTED_METRICS, lambda _, c: metrics.get_meter("library").create_counter("calls").add(1, {"url.full": c.url})),

@@ -115,6 +115,11 @@ class BoundRules:
         """Return whether any known catalog declares a bound field."""
         return name in self.declared or name in self._policy.context_attributes
 
+    def masks_credential(self, name: str, value: object) -> bool:
+        """Return whether a declared field is masked because of its name, and note that."""
+        is_public = name in self._policy.public_context
+        return not is_public and self.redactor.masks_declared(name, value)
+
     def visible(self, fields: _Fields, *, exported: bool = True) -> _Fields:
         """Return the fields that are not `withheld`, with their URLs redacted."""
         withheld = self.withheld(fields, exported=exported)
@@ -158,10 +163,8 @@ class BoundRules:
     def _redact_field(self, name: str, value: object) -> object:
         """Mask a field's secrets. An object isn't read, because that could run a query."""
         is_declared = self.is_declared(name)
-        if not is_declared and self.redactor.masks(name, value):
-            return REDACTED
-        is_public = name in self._policy.public_context
-        if is_declared and not is_public and self.redactor.masks_declared(name, value):
+        masks = self.masks_credential if is_declared else self.redactor.masks
+        if masks(name, value):
             return REDACTED
         if type(value) is str:
             redact = self.redactor.values.declared_text if is_declared else self.redactor.message

@@ -140,7 +140,10 @@ class BoundFields:
         try:
             if field is None:
                 attribute = encodable(name)
-                if not rules.is_declared(name) and rules.redactor.hides(attribute, value):
+                if rules.is_declared(name):  # by a catalog that isn't exported
+                    if rules.masks_credential(name, value):
+                        return
+                elif rules.redactor.hides(attribute, value):
                     self._unfit.note_secret(attribute)
                     return
                 attributes[attribute], truncated = convert_undeclared(
