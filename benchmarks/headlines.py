@@ -24,6 +24,7 @@ _REQUEST = "CPU time that configure() adds to a FastAPI request"
 _SCRIPT = "CPU time of a script that exports one span"
 _SPAN = "CPU time of a span and its histogram"
 _SDK_SPAN = "hand-written SDK span"
+_SDK_LOGGING = "SDK's logging instrumentation"
 _SDK_HISTOGRAM = "hand-written SDK span and histogram"
 _SYNC_PYZMQ = "pyzmq, synchronous, with pickle"
 _THREE_SIGNALS = "OpenTelemetry SDK, three signals"
@@ -83,6 +84,22 @@ HEADLINES = (
         "Export a failing declared span",
         "CPU time of a failing declared span, configure()",
         "hand-written SDK span and log record",
+    ),
+    Headline(
+        "Skip an unsampled declared span",
+        "CPU time of an unsampled declared span, configure()",
+        _SDK_SPAN,
+    ),
+    Headline(
+        "The same, through the OpenTelemetry API",
+        "CPU time of an unsampled OpenTelemetry API span, configure()",
+        _SDK_SPAN,
+    ),
+    Headline("Export a `logging` line", "CPU time of a log line, configure()", _SDK_LOGGING),
+    Headline(
+        "Export a logged exception with 30 frames",
+        "CPU time of a logged exception with 30 frames, configure()",
+        _SDK_LOGGING,
     ),
     Headline(
         "Record an event as a log record",

@@ -41,12 +41,13 @@ and redaction come on top. The other rows that record OpenTelemetry data use `ot
 The rows for single events and spans run in a tight loop, which understates both sides' cost in an
 application that waits for I/O. Each span has four fields, including an ID, and its rows show CPU
 time. A span without a catalog also records a duration histogram, and a failing one a log record.
-Their export is a flush over OTLP/HTTP after every 200 spans. The rows for FastAPI, startup and the
-gateway include the export too. The log record's row and the Modbus rows don't, and the latter time
-a whole read from a simulated device on loopback. The counter and the gauge have two tags, and are
-recorded by calling the handle of an event with `log: false`, under `otel.configure("none")`. By
-default, an exported event is also a log record. The full results also compare a pre-bound child of
-prometheus_client, which is faster still.
+Their export is a flush over OTLP/HTTP after every 200 spans. The rows for `logging`, FastAPI,
+startup and the gateway include the export too. The row for an event's log record and the Modbus
+rows don't, and the latter time a whole read from a simulated device on loopback.
+
+The counter and the gauge have two tags, and are recorded by calling the handle of an event with
+`log: false`, under `otel.configure("none")`. By default, an exported event is also a log record.
+The full results also compare a pre-bound child of prometheus_client, which is faster still.
 
 ## Method
 
