@@ -108,6 +108,22 @@ def test_event_at_any_line_of_a_delta_collection_is_counted_once(mill, tags):
     assert counts == {"runs": 2 * position + 1, "weights": 2 * position + 1}
 
 
+@pytest.mark.medium
+@pytest.mark.parametrize("options", [{}, {"cardinality_limit": 1}], ids=["new", "overflow"])
+def test_series_that_is_created_at_any_line_of_a_delta_collection_is_counted(mill, options):
+    counts = Counter()
+    runs = metrics.counter("runs", event=mill.GROUND, tags=["grain"], **options)
+    with Aggregate([runs]) as aggregate:
+        for position in itertools.count():
+            counts.update(collect(aggregate))
+            grind(mill)
+            collection = lambda: counts.update(collect(aggregate))  # noqa: E731
+            if not interrupt_at(position, collection, lambda: grind(mill, "oat")):
+                break
+
+    assert counts == {"runs": 2 * position + 1}
+
+
 @pytest.mark.parametrize(
     "options",
     [{}, {"keep": lambda *_: True}, {"cardinality_limit": 1}],

@@ -11,6 +11,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cached_property
+from itertools import compress
 from math import isnan, nan
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
@@ -640,18 +641,13 @@ class Table:
             with self.lock, self.known.withdraw():
                 since = self.since
                 self.since = time
-                rows = self._all_rows()
+                collected = [*compress(self.aggregators, deltas)]
+                rows = self._take_rows(collected)
                 if are_totals_shown():
                     self.past = self.past or AccumulatedDeltas(
                         self.aggregators, self.limit, self._blank_numbers
                     )
-                    collected = [
-                        aggregator
-                        for aggregator, delta in zip(self.aggregators, deltas, strict=True)
-                        if delta
-                    ]
                     self.past.add(rows, collected)
-                self._reset_deltas(deltas)
         elif (past := self.past) is not None:
             with self.lock:  # otherwise, a concurrent delta collection would be counted twice
                 rows = past.totals(self._snapshot_rows(time, looking=looking))
@@ -749,22 +745,29 @@ class Table:
                         row.reset_exemplars()
         return snapshots
 
-    def _reset_deltas(self, deltas: Sequence[bool]) -> None:
-        """Replace every row with a new one that retains only the cumulative values."""
-        delta_aggregators = [
-            aggregator for aggregator, delta in zip(self.aggregators, deltas, strict=True) if delta
-        ]
-        for aggregator in delta_aggregators:
-            self._note_measured(aggregator, self._all_rows())
-        if len(delta_aggregators) == len(self.aggregators):
-            self.rows.clear()
+    def _take_rows(self, delta_aggregators: Sequence[Aggregator]) -> list[Row]:
+        """Return all rows, and replace them with ones that retain only the cumulative values.
+
+        A signal handler or a finalizer may add a row meanwhile, which the next collection gets.
+        """
+        has_cumulative = len(delta_aggregators) < len(self.aggregators)
+        taken = self.rows.copy()
+        rows = [*taken.values()]
+        for key, row in taken.items():
+            if has_cumulative:
+                self.rows[key] = self._carry_over(row, delta_aggregators)
+            else:
+                self.rows.pop(key, None)
+        if not has_cumulative:
             self._keys.clear()
-            self.overflow = None
-            return
-        for key, row in self.rows.copy().items():  # a finalizer may add a row meanwhile
-            self.rows[key] = self._carry_over(row, delta_aggregators)
-        if self.overflow is not None:
-            self.overflow = self._carry_over(self.overflow, delta_aggregators)
+        if (overflow := self.overflow) is not None:
+            rows.append(overflow)
+            self.overflow = (
+                self._carry_over(overflow, delta_aggregators) if has_cumulative else None
+            )
+        for aggregator in delta_aggregators:
+            self._note_measured(aggregator, rows)
+        return rows
 
     def _carry_over(self, row: Row, delta_aggregators: Sequence[Aggregator]) -> Row:
         continued = row.copy()
