@@ -414,7 +414,7 @@ class _CollectSession:
         if names := ", ".join(map(sanitize_for_terminal, sorted(self._viewer.unmasked))):
             self._output.note(
                 "Warning: values that look secret arrived unmasked, and would reach a real "
-                f"collector in full: {names}."
+                f"collector in full: {names}. List harmless attributes in HELIOGRAPH_ALLOW_NAMES."
             )
 
     def _handle_batch(self, batch: Batch, now: float) -> None:
