@@ -90,7 +90,10 @@ def is_plain_word(text: str) -> bool:
 
 
 def may_change_declared(text: str) -> bool:
-    """Return whether `SecretScanner.declared_text` could change a string."""
+    """Return whether `SecretScanner.declared_text` could change a string.
+
+    The bridge's hot path has an inlined copy of this test.
+    """
     return "=" in text or "://" in text or "eyJ" in text or "-----" in text
 
 

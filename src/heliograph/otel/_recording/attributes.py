@@ -150,8 +150,11 @@ class Extractor:
                 continue
             value = values[key]
             # Most values need no conversion, and checking that here saves two calls for each.
+            # For the same reason, `may_change_declared` is inlined.
             if type(value) is plain_type and (
-                len(value) <= max_length and value.isascii() and not may_change_declared(value)
+                len(value) <= max_length
+                and value.isascii()
+                and not ("=" in value or "://" in value or "eyJ" in value or "-----" in value)
                 if plain_type is str
                 else _INT64_MIN <= value < _INT64_LIMIT  # also false for NaN and infinity
             ):
