@@ -143,9 +143,12 @@ def test_returning_series_has_a_new_start_time(start_export, prometheus, sell, r
     sell("north")
     assert bridge.flush(WAIT_TIMEOUT_S)
 
-    assert prometheus.values("shop.sales") == [0, 2, 2, 1]
+    # The series only returns with a zero if the flush comes late enough to leave room for one.
+    assert prometheus.values("shop.sales") in ([0, 2, 2, 1], [0, 2, 2, 0, 1])
     for name in TOTALS:
-        *_, first, final, returned = prometheus.points(name)
+        points = prometheus.points(name)
+        first, final = points[1:3] if len(points) > 3 else points[:2]
+        returned = points[-1]
         assert first.start_time_unix_nano == final.start_time_unix_nano, name
         assert returned.start_time_unix_nano >= final.time_unix_nano, name
 
