@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from heliograph._cli.beam.export import export
+from heliograph._cli.root import root
 from heliograph.apps._beam import DEFAULT, load
 from tests.beam.erlang_nodes import AWAIT_HANDLER_REMOVAL, COOKIE, ErlangNode
 from tests.beam.recordings import replay
@@ -50,7 +50,7 @@ def test_export_commands_and_the_starter_file_are_valid(directory: Path) -> None
 
     assert commands
     for arguments in [*map(shlex.split, commands), ["--file", str(starter_file)]]:
-        result = runner.invoke(export, [*arguments, "--check"])
+        result = runner.invoke(root, ["beam", "export", *arguments, "--check"])
         assert result.exit_code == 0, result.output
 
 

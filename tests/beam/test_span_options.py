@@ -8,8 +8,8 @@ from collections import Counter
 import pytest
 from click.testing import CliRunner
 
-from heliograph._cli.beam.export import export
 from heliograph._cli.exit_codes import ExitCode
+from heliograph._cli.root import root
 from heliograph.apps._beam import load
 from tests.beam.erlang_nodes import BEAM_EXAMPLES
 from tests.beam.recordings import exporting, replay
@@ -111,7 +111,7 @@ async def test_example_exports_the_same_with_detected_and_listed_catalogs(
 )
 def test_invalid_span_option_is_rejected(arguments: list[str], key_term: str) -> None:
     result = CliRunner(env={"HELIOGRAPH_BEAM_COOKIE": "secret"}).invoke(
-        export, ["shop@127.0.0.1", "--check", *arguments]
+        root, ["beam", "export", "shop@127.0.0.1", "--check", *arguments]
     )
 
     assert result.exit_code == ExitCode.INVALID

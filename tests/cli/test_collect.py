@@ -446,6 +446,6 @@ def test_final_warning_names_the_values_that_arrived_unmasked(options: tuple[str
         stdout, stderr = collector.stop()
 
     assert "hunter2" not in stdout + stderr
-    assert re.search(r"^Warning: .*unmasked.*: api_key\.$", stderr.splitlines()[-1])
+    assert re.search(r"^Warning: .*unmasked.*: api_key\. ", stderr.splitlines()[-1])
     if options:
         assert json.loads(stdout.splitlines()[-1])["unmasked"] == ["api_key"]
