@@ -34,7 +34,8 @@ class EncodedItems:
     def fill_request(self, front: Sequence[Any]) -> tuple[bytes, int]:
         """Encode items until a request is full or overdue, and return it and its item count."""
         until = time.monotonic() + _MAX_ENCODING_TIME_S
-        items, messages = self._items, self._messages
+        items = self._items
+        messages = self._messages
         items += self._prepare(front[len(items) :])
         size = sum(map(len, messages))
         if size < TARGET_PART_BYTES:

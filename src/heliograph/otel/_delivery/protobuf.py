@@ -100,7 +100,8 @@ def assemble_request(items: Iterable[Any], messages: Iterable[bytes]) -> bytes:
     resource = scope = None
     for item, item_message in zip(items, messages, strict=True):
         if item.resource is not resource or item.instrumentation_scope is not scope:
-            resource, scope = item.resource, item.instrumentation_scope
+            resource = item.resource
+            scope = item.instrumentation_scope
             _, scopes = resources.setdefault(id(resource), (resource, {}))
             _, group = scopes.setdefault(id(scope), (scope, []))
         group.append(item_message)
