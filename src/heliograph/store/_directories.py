@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import errno
 import fcntl
-import logging
 import os
 import time
 from collections.abc import Callable, Iterator, Sequence
@@ -14,6 +13,7 @@ from hashlib import sha256
 from pathlib import Path
 from typing import Final
 
+from heliograph._util.loss_logger import LossLogger
 from heliograph.store._clock_correction import uptime
 
 MEMORY_LINK_NAME: Final = "memory"
@@ -34,7 +34,7 @@ _SYSTEMD_MARKER: Final = "/run/systemd/system"
 # Regular users and systemd's dynamic users have at least this UID.
 _MIN_REGULAR_UID: Final = 1000
 
-_log: Final = logging.getLogger("heliograph.store")
+_loss_log: Final = LossLogger("heliograph.store")
 
 
 class Claim:
@@ -167,7 +167,9 @@ def claim(
             continue
         foreign = _find_foreign_directory(new_claim)
         if foreign is not None:
-            _log.warning("%s is skipped: permission denied. Only its owner can send it.", foreign)
+            _loss_log.warning(
+                "%s is skipped: permission denied. Only its owner can send it.", foreign
+            )
         elif not any(map(should_skip, new_claim.directories)):
             return new_claim
         new_claim.end()
@@ -217,7 +219,7 @@ def staging_directory(directory: Path, chosen: str | os.PathLike[str] | None) ->
     deleted = _find_deleted_target(directory / MEMORY_LINK_NAME)
     if deleted is not None:
         text = "%s was deleted and may have held unsaved data. Data is now staged in %s."
-        _log.warning(text, deleted, directory)
+        _loss_log.warning(text, deleted, directory)
         return directory / "journal"
     for root in _persistent_memory_directories():
         path = Path(root) / name

@@ -9,7 +9,6 @@ items.
 
 from __future__ import annotations
 
-import logging
 import mmap
 import os
 import struct
@@ -23,6 +22,7 @@ from typing import Any, Final, TypeAlias
 from zlib import crc32
 
 from heliograph._util.files.filesystems import overwrites_in_place
+from heliograph._util.loss_logger import LossLogger
 from heliograph._util.otlp_requests import Frame, Series, requests
 from heliograph.store import _clock_correction as clock
 from heliograph.store._segment_files import PageCacheFile, UnmappedFile, fill, is_gone
@@ -45,7 +45,7 @@ _UINT32: Final = struct.Struct("<I")
 _SERIES_SUFFIX: Final = ".series"
 _ITEMS_SUFFIX: Final = ".items"
 
-_log: Final = logging.getLogger("heliograph.store")
+_loss_log: Final = LossLogger("heliograph.store")
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +164,7 @@ class Journal:
                 halves.append(_Half(path, young=self._use_page_cache))
             halves[0].begin()
         except OSError as failure:
-            _log.warning(
+            _loss_log.warning(
                 "If this process is killed now, its latest readings are lost: %s: %s",
                 failure.strerror,
                 directory,

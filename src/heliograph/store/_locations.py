@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from heliograph._util.files.filesystems import overwrites_in_place
+from heliograph._util.loss_logger import LossLogger
 from heliograph.store._directories import (
     MEMORY_LINK_NAME,
     Claim,
@@ -44,6 +45,7 @@ _RESERVED_BYTES: Final = 64 * 1024 * 1024
 _RESERVED_DIVISOR: Final = 50
 
 _log: Final = logging.getLogger("heliograph.store")
+_loss_log: Final = LossLogger("heliograph.store")
 
 
 class StoreLocations:
@@ -228,7 +230,7 @@ class StoreLocations:
         # Update the state before logging, or another thread would log the same failure meanwhile.
         self.problem = f"cannot buffer data in {self.directory}: {reason}"
         if was_healthy:
-            _log.error(
+            _loss_log.error(
                 "Cannot buffer data in %s: %s. Until that is fixed, "
                 "up to %d MiB are held in memory.",
                 self.directory,

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import gzip
-import logging
 import time
 from collections import Counter
 from collections.abc import Collection, Sequence
@@ -12,6 +11,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from heliograph._util.loss_logger import LossLogger
 from heliograph.store import _clock_correction as clock
 from heliograph.store._journal import journal_files, read_journals
 from heliograph.store._locations import FIRST_SEGMENT_NUMBER, MAX_IN_MEMORY_BYTES, StoreLocations
@@ -29,7 +29,7 @@ from heliograph.store._segment_files import DiskFile, PageCacheFile, is_gone
 from heliograph.store._settings import SIGNALS, DiskBuffer, Signal
 from heliograph.store._signal_queue import SignalQueue
 
-_log: Final = logging.getLogger("heliograph.store")
+_loss_log: Final = LossLogger("heliograph.store")
 # Data is evicted in this order when the buffer is full.
 _EVICTION_ORDER: Final[tuple[Signal, ...]] = ("traces", "logs", "metrics")
 _MAX_REJECTED_FILES: Final = 100
@@ -305,16 +305,16 @@ class Retention:
             # A resend must not add to the delivered items, because some may have been rejected.
             self.queues[signal].repeated += segment.count_pending_resends()
         except UnsupportedVersionError as failure:
-            _log.warning("%s is skipped: %s. Update heliograph to send it.", path, failure)
+            _loss_log.warning("%s is skipped: %s. Update heliograph to send it.", path, failure)
             return
         except OSError as failure:
-            _log.warning("%s can't be read and is skipped: %s", path, failure)
+            _loss_log.warning("%s can't be read and is skipped: %s", path, failure)
             return
         if renumber:
             segment.renumber(number)
         segment.storage.release()
         if segment.waiting and segment.has_unknown_clock_offset():
-            _log.warning(
+            _loss_log.warning(
                 "%s has wrong timestamps that can't be corrected, because the system shut down "
                 "before its clock was set.",
                 path,
@@ -334,7 +334,9 @@ class Retention:
                 self.append("metrics", compressed, batch.items, batch.time)
             self.queues["metrics"].interrupt()  # they belong to the backlog
         except OSError as failure:
-            _log.warning("Readings in %s can't be read and are skipped: %s", directory, failure)
+            _loss_log.warning(
+                "Readings in %s can't be read and are skipped: %s", directory, failure
+            )
 
     def can_hold(self, directories: Sequence[Path]) -> bool:
         """Return whether the segments in other directories would fit without an eviction."""

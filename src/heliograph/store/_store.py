@@ -11,7 +11,6 @@ attempt.
 from __future__ import annotations
 
 import gzip
-import logging
 import math
 import threading
 import time
@@ -23,6 +22,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from heliograph._util.forks.threads import BackgroundThread
+from heliograph._util.loss_logger import LossLogger
 from heliograph._util.public_classes import set_module
 from heliograph.store import _clock_correction as clock
 from heliograph.store._directories import claim_orphaned, subdirectory_numbers
@@ -33,7 +33,7 @@ from heliograph.store._segment import Segment, SegmentEntry
 from heliograph.store._segment_files import MAX_DIRTY_AGE_S, DiskFile
 from heliograph.store._settings import SIGNALS, DiskBuffer, Signal
 
-_log: Final = logging.getLogger("heliograph.store")
+_loss_log: Final = LossLogger("heliograph.store")
 # How often to expire old data and to look for the directories of processes that have exited.
 _CLEANUP_INTERVAL_S: Final = 60.0
 # A longer wait is divided into steps, so that page cache files are rotated in time and a full disk
@@ -318,7 +318,7 @@ class Store:
                     self._expire()
                     self.inherit()
             except Exception:  # noqa: BLE001 - without this thread nothing would be synced
-                _log.exception("The store in %s failed unexpectedly", self.places.directory)
+                _loss_log.exception("The store in %s failed unexpectedly", self.places.directory)
 
     def _wait_until_due(self) -> float:
         """Wait until readings are due to be sent or synced. Return the step length in seconds."""

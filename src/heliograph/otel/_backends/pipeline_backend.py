@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
@@ -13,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.sdk.resources import SERVICE_NAME
 
+from heliograph._util.loss_logger import LossLogger
 from heliograph.catalog import Catalog
 from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.otel._auto_instrumentation.missing_instrumentations import warn_missing_packages
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from heliograph.otel._auto_instrumentation.providers import LibraryExport, LibraryMetrics
     from heliograph.store import Store
 
-_log: Final = logging.getLogger("heliograph.otel")
+_loss_log: Final = LossLogger("heliograph.otel")
 
 
 class PipelineBackend(Backend):
@@ -132,7 +132,7 @@ class PipelineBackend(Backend):
             result = wait()
             if not (added := wait_for_processors()):
                 reason = "; ".join(added.errors.values()) or added.status
-                _log.warning("The application's processors may have lost data: %s", reason)
+                _loss_log.warning("The application's processors may have lost data: %s", reason)
             return _combine(result, added)
         finally:
             if self.parts.library_export is not None:

@@ -7,10 +7,10 @@ even while the main destination is unreachable, and it can't hold up that destin
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from heliograph._util.loss_logger import LossLogger
 from heliograph._util.otlp_requests import Frame, Series
 from heliograph.otel._delivery.batched_requests import Encoder
 from heliograph.otel._delivery.delivery_policy import Decision, DeliveryPolicy, ExportStatus
@@ -31,7 +31,7 @@ from heliograph.otel._settings.queueing import READINGS
 if TYPE_CHECKING:
     from heliograph.otel._settings.sdk_exporters import SdkExporter
 
-_log: Final = logging.getLogger("heliograph.otel")
+_loss_log: Final = LossLogger("heliograph.otel")
 
 
 class AdditionalExport(Reports):
@@ -79,13 +79,15 @@ class AdditionalExport(Reports):
         self._overflow_warning.update(self.sender.source.dropped())
         has_failed = decision.result.status is not ExportStatus.DELIVERED
         if has_failed and not self._is_failing:
-            _log.warning("Cannot send %s to %s: %s", signal, self._name, decision.result.text)
+            _loss_log.warning("Cannot send %s to %s: %s", signal, self._name, decision.result.text)
         self._is_failing = has_failed
 
     def log_dropped(self) -> None:
         """Log how many items the exporter has missed, if any."""
         if dropped := sum(self.sender.source.dropped().values()):
-            _log.warning("Exporter %s shut down; dropped %s: %d", self._name, self.signal, dropped)
+            _loss_log.warning(
+                "Exporter %s shut down; dropped %s: %d", self._name, self.signal, dropped
+            )
 
     def _nudge(self) -> None:
         self.sender.nudge()

@@ -17,6 +17,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Final
 
 from heliograph import Error, Ok, Telemetry
+from heliograph._util.loss_logger import LossLogger
 from heliograph.events import OTEL_DROPPED, OTEL_EXPORT, OTEL_KEPT, OTEL_QUEUE
 from heliograph.otel._delivery.delivery_policy import (
     OVERSIZED_RESPONSE,
@@ -34,6 +35,7 @@ if TYPE_CHECKING:
     from heliograph.store import Store
 
 _log: Final = logging.getLogger("heliograph.otel")
+_loss_log: Final = LossLogger("heliograph.otel")
 # Minimum interval between drop reports. The first drop is reported after the next round.
 _DROP_REPORT_INTERVAL_S: Final = 30.0
 # An overloaded collector alternates between rejecting and accepting requests many times a minute.
@@ -164,10 +166,10 @@ class ExportReporter(Reports):
         if not self._may_warn((signal, "refused")):  # a backlog may be rejected for hours
             return
         if not result.was_sent:
-            _log.warning("Some %ss are dropped: %s", _ITEM_NOUNS[signal], result.text)
+            _loss_log.warning("Some %ss are dropped: %s", _ITEM_NOUNS[signal], result.text)
             return
         fix = _suggest_fix(signal, result)
-        _log.warning(
+        _loss_log.warning(
             "The collector accepts other %s but rejects some, which are dropped: %s",
             signal,
             f"{result.text}. {fix}" if fix else result.text,
@@ -178,7 +180,7 @@ class ExportReporter(Reports):
         if not self._may_warn((signal, "taken")):
             return
         if result.rejected:
-            _log.warning(
+            _loss_log.warning(
                 "The collector rejected %d of %d items of %s: %s",
                 result.rejected,
                 count,
@@ -204,7 +206,7 @@ class ExportReporter(Reports):
             logged.add(cause)
             self._quiet_until = now + _WARNING_INTERVAL_S
             where = self._destinations[signal].shown
-            _log.warning(
+            _loss_log.warning(
                 "Cannot send %s to %s: %s", signal, where, self._describe_failure(signal, result)
             )
         elif not is_new:
@@ -239,7 +241,7 @@ class ExportReporter(Reports):
                 (error for signal, error in reversed(errors.items()) if dropped[signal]),
                 "",
             )
-            _log.warning(
+            _loss_log.warning(
                 "Exporter shut down; dropped %s. %s", ", ".join(lost), _format_last_error(last)
             )
 
@@ -352,7 +354,7 @@ class OverflowWarning:
                 self._last_drop_at = now
                 if reason not in self._logged:
                     self._logged.add(reason)
-                    _log.warning(
+                    _loss_log.warning(
                         "Dropping %s for %s, because %s.",
                         self._signal,
                         self._destination,

@@ -15,7 +15,6 @@
 
 from __future__ import annotations
 
-import logging
 import math
 import threading
 import time
@@ -27,6 +26,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 from opentelemetry import context
 
 from heliograph._util.forks.threads import BackgroundThread, forwarding_interrupts
+from heliograph._util.loss_logger import LossLogger
 from heliograph.otel._delivery.delivery_policy import (
     Action,
     Decision,
@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 
 _IMPORT_CHECK_INTERVAL_S: Final = 0.5
 
-_log: Final = logging.getLogger("heliograph.otel")
+_loss_log: Final = LossLogger("heliograph.otel")
 _THREAD_NAME_PREFIX: Final = "heliograph-otel-"
 # Minimum delay before the next round after an unexpected exception.
 _UNEXPECTED_ERROR_DELAY_S: Final = 5.0
@@ -271,7 +271,7 @@ class Sender:
                 self.settled = count
             self._reports.round_finished(self._signal)
         except Exception:  # noqa: BLE001 - an observer of our events may raise anything
-            _log.exception("exporting %s failed unexpectedly", self._signal)
+            _loss_log.exception("exporting %s failed unexpectedly", self._signal)
         finally:
             self.requests.finish()
             self._round_encoding_s = 0.0

@@ -8,7 +8,6 @@ therefore can't delay a flush or a shutdown beyond its deadline.
 from __future__ import annotations
 
 import gzip
-import logging
 import os
 import threading
 from functools import partial
@@ -16,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakValueDictionary
 
 from heliograph._secret_patterns.scanner import redact_text
+from heliograph._util.loss_logger import LossLogger
 from heliograph.otel._delivery.delivery_policy import (
     DeliveryPolicy,
     ExportResult,
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from heliograph.otel._settings.configuration import Signal
     from heliograph.otel._settings.sdk_exporters import SdkExporter
 
-_log: Final = logging.getLogger("heliograph.otel")
+_loss_log: Final = LossLogger("heliograph.otel")
 # An exporter must not be called concurrently, but two bridges can share one. The keys are the PID
 # and the exporter's `id`, so that a forked child doesn't use a lock that its parent has acquired.
 _locks: Final[WeakValueDictionary[tuple[int, int], threading.Lock]] = WeakValueDictionary()
@@ -108,7 +108,9 @@ class _SdkPoster:
                 with self._lock:
                     getattr(self._instance, method)()
             except Exception as failure:  # noqa: BLE001 - an exporter may raise anything
-                _log.warning("%s.%s() raised %s", self._name, method, redact_text(repr(failure)))
+                _loss_log.warning(
+                    "%s.%s() raised %s", self._name, method, redact_text(repr(failure))
+                )
 
 
 class SdkSender(Sender):

@@ -3,13 +3,13 @@
 
 from __future__ import annotations
 
-import logging
 import os
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph._util.loss_logger import LossLogger
 from heliograph.metrics._points import TIMESTAMP_RESOLUTION_NS, NumberPoint, is_total
 from heliograph.otel._delivery.export_queues import MetricBatch, MetricsSource
 from heliograph.otel._delivery.first_zeros import zero_of
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from heliograph.metrics._shared.export_stream import Handover, StreamExport
     from heliograph.metrics._shared.workers import Workers
 
-_log: Final = logging.getLogger("heliograph.otel")
+_loss_log: Final = LossLogger("heliograph.otel")
 # How long to wait while another worker exports. After a timeout, the next interval tries again.
 _TURN_TIMEOUT_S: Final = 10.0
 
@@ -123,7 +123,7 @@ class ServiceMetricsSource(MetricsSource):
         self._enqueue_final([*totals, *markers] if handover.sends_totals else markers)
         if handover.drops_totals:
             self.drop("shutdown", sum(len(metric.points) for metric in totals))
-            _log.warning(
+            _loss_log.warning(
                 "The pushed totals start again from zero, after a change of the endpoint, an "
                 "upgrade of heliograph or a long downtime. Any events since the last successful "
                 "export only appear in /metrics."

@@ -7,7 +7,6 @@ blocks, for example on a gauge callback that hangs or on a lock that is never re
 
 from __future__ import annotations
 
-import logging
 import threading
 import time
 from collections.abc import Callable
@@ -16,9 +15,10 @@ from queue import SimpleQueue
 from typing import Final, Literal, TypeAlias
 
 from heliograph._util.forks.threads import BackgroundThread
+from heliograph._util.loss_logger import LossLogger
 from heliograph.otel._process.gevent_support import create_inbox
 
-_log: Final = logging.getLogger("heliograph.otel")
+_loss_log: Final = LossLogger("heliograph.otel")
 
 ShutdownPhase: TypeAlias = Literal["now", "first", "last", "killed soon"]
 """The shutdown phase: the process exits immediately (`now`), the other `atexit` handlers are about
@@ -56,7 +56,7 @@ class Shutdown:
             for shut_down in shutdown_functions:
                 shut_down(self.when)
         except Exception:  # noqa: BLE001 - there is no caller to report it to
-            _log.exception("The final export at process exit failed")
+            _loss_log.exception("The final export at process exit failed")
         finally:
             self.done.set()
 

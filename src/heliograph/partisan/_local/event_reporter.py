@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
 
 from heliograph import Error, Event, Ok
 from heliograph._util.hosts import explain_tls_error
+from heliograph._util.loss_logger import LossLogger
 from heliograph.partisan import events
 from heliograph.partisan._local.membership_changes import Change, ChangeKind, Watchers
 from heliograph.partisan._local.peer_expiry import PeerExpiry
@@ -27,6 +28,7 @@ _MAX_WARNED_NAMES: Final = 1_024
 _WARNING_INTERVAL_S: Final = 60.0
 """Minimum time between repeated warnings about the same subject."""
 _log: Final = logging.getLogger("heliograph.partisan")
+_loss_log: Final = LossLogger("heliograph.partisan")
 _LENGTH_PREFIX: Final = Struct(">I")
 # Type tags of the External Term Format.
 _SMALL_TUPLE_EXT: Final = b"h"
@@ -200,7 +202,7 @@ class EventReporter:
 
     def _warn_departed(self, peer: str, channel: str, count: int) -> None:
         if self._should_warn("departed", peer, channel):
-            _log.warning(
+            _loss_log.warning(
                 "%s dropped ack=True messages for %s, which can no longer receive them: %d on"
                 " channel %r. To move jobs to another node, send them with request() and retry",
                 self._node,
@@ -363,7 +365,7 @@ class EventReporter:
         self._emit(events.MESSAGE_UNREAD, {"count": count}, target=name)
         if lost_count:
             self.dropped("unread", lost_count, target=name)
-        _log.warning(
+        _loss_log.warning(
             "%s stopped with unread messages that were sent with ack=True: %d in %r, of which %d"
             " may be lost because no connected sender retains them. Keep reading the inbox until it"
             " is closed and empty, or raise Limits.shutdown_timeout",
@@ -377,7 +379,7 @@ class EventReporter:
         """Warn that a served function has failed. Each function has its own rate limit."""
         if self._should_warn("function", name):
             text = "%s: %s, called by %s, failed (logged at most once a minute): %s"
-            _log.warning(text, self._node, name, peer, error)
+            _loss_log.warning(text, self._node, name, peer, error)
 
     def late_reply(self, peer: str | None) -> None:
         """Report a reply that nothing waits for any longer."""
@@ -391,7 +393,7 @@ class EventReporter:
         """Report that the subscribers of a topic have missed broadcasts."""
         self._emit(events.BROADCAST_GAP, {"count": count}, topic=topic)
         if self._should_warn("gap"):
-            _log.warning(
+            _loss_log.warning(
                 "%s missed at least %d broadcasts on %r, which no neighbor has sent on request. A"
                 " subscription with gaps=True receives a Gap in their place",
                 self._node,

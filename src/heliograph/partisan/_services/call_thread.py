@@ -15,10 +15,12 @@ from queue import SimpleQueue
 from typing import Any, Final
 
 from heliograph import Error, Ok
+from heliograph._util.loss_logger import LossLogger
 from heliograph.partisan._local.membership_changes import Change, check_callback
 from heliograph.partisan.errors import NodeClosedError
 
 _log: Final = logging.getLogger("heliograph.partisan")
+_loss_log: Final = LossLogger("heliograph.partisan")
 _MAX_COALESCED_CALLS: Final = 100_000
 """This allows ten callbacks for each node of the largest membership."""
 
@@ -94,7 +96,9 @@ class CallThread:
                 if has_capacity:
                     self._coalesced[key] = call
             if is_replaced or not has_capacity:
-                _log.warning("dropped a callback for %s, because too many are waiting", change.node)
+                _loss_log.warning(
+                    "dropped a callback for %s, because too many are waiting", change.node
+                )
 
         return defer
 

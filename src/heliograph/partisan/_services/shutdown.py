@@ -10,12 +10,12 @@ again.
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import Counter
 from typing import Final
 
 import anyio
 
+from heliograph._util.loss_logger import LossLogger
 from heliograph.partisan._protocol import inputs
 from heliograph.partisan._services.broadcasts import Broadcasts
 from heliograph.partisan._services.calls import Calls
@@ -32,7 +32,7 @@ peers still receive their messages when a dead peer or a stuck call has used up 
 _CATCH_UP_INTERVAL_S: Final = 0.05
 """How often a departing node repeats its announcements to a peer that is catching up."""
 _WRITE_CHECK_INTERVAL_S: Final = 0.005
-_log: Final = logging.getLogger("heliograph.partisan")
+_loss_log: Final = LossLogger("heliograph.partisan")
 
 
 class _Deadline:
@@ -238,7 +238,7 @@ async def _let_peers_catch_up(driver: Driver, deadline: _Deadline) -> None:
             driver.dispatch(inputs.Fired(inputs.TimerKey("lazy")))
             await anyio.sleep(_CATCH_UP_INTERVAL_S)
     if count := trees.plumtree.count_postponed():
-        _log.warning(
+        _loss_log.warning(
             "%s is shutting down before a slow peer has fetched %d of its broadcasts, which may be"
             " lost. Raise Limits.shutdown_timeout, or send them with ack=True",
             driver.setup.name,
@@ -309,7 +309,7 @@ def _report_unread(driver: Driver, messaging: Messaging, broadcasts: Broadcasts)
 
 def _log_busy_consumers(driver: Driver, inbox_drain: InboxDrain) -> None:
     for name in inbox_drain.busy_names():
-        _log.warning(
+        _loss_log.warning(
             "%s is stopping while a consumer of %r is still processing, so its work may be lost."
             " Close the inbox and await the consumer before the exit, or raise"
             " Limits.shutdown_timeout",
@@ -323,7 +323,7 @@ def _log_refusals(driver: Driver) -> None:
     streams = driver.core.delivery.streams()
     refused = {f"{str(stream.name)!r} at {stream.peer}" for stream in streams if stream.refused}
     if refused:
-        _log.warning(
+        _loss_log.warning(
             "%s is shutting down with ack=True messages for inboxes that are full, closed or were"
             " never registered: %s",
             driver.setup.name,
@@ -334,9 +334,9 @@ def _log_refusals(driver: Driver) -> None:
 def _log_losses(event: str, dropped: Counter[Atom], calls: Calls) -> None:
     if dropped:
         counts = ", ".join(f"{count} by {peer}" for peer, count in dropped.items())
-        _log.warning(
+        _loss_log.warning(
             "%s and dropped messages that were not acknowledged or read: %s", event, counts
         )
     if unfinished := calls.unfinished():
         counts = ", ".join(f"{count} of {function}" for function, count in unfinished.items())
-        _log.warning("%s and abandoned calls that were still running: %s", event, counts)
+        _loss_log.warning("%s and abandoned calls that were still running: %s", event, counts)

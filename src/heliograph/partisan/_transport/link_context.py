@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-import logging
 import time
 from asyncio import Transport
 from collections.abc import Callable
 from typing import Final, cast
 
+from heliograph._util.loss_logger import LossLogger
 from heliograph.partisan._local.event_reporter import EventReporter
 from heliograph.partisan._protocol import effects
 from heliograph.partisan._protocol.base_core import BaseCore
@@ -26,7 +26,7 @@ from heliograph.partisan.wire import Atom, encode
 from heliograph.partisan.wire._messages import Ping
 
 _PINGS_PER_IDLE_TIMEOUT: Final = 3
-_log: Final = logging.getLogger("heliograph.partisan")
+_loss_log: Final = LossLogger("heliograph.partisan")
 
 
 class LinkContext:
@@ -103,7 +103,7 @@ class LinkContext:
         self._reporter.dropped("disconnected", count, peer=link.peer, channel=link.channel)
         if link.close_reason in {"leave", "shutdown"}:
             text = "%s closed a connection to %s and dropped unsent messages: %d"
-            _log.warning(text, self._core.name, link.peer, count)
+            _loss_log.warning(text, self._core.name, link.peer, count)
 
     def link_writes(self, link: Link, data: bytes) -> None:
         """Report sent frames. Only called if their events have handlers."""
