@@ -60,7 +60,7 @@ import gevent
 class Kiln(Schema):
     heat = holding_register(0, "uint16", mode="rw")
 
-MODULES = ("asyncio", "gevent.selectors", "heliograph.modboss._links")
+MODULES = ("asyncio", "gevent.selectors", "heliograph.modboss._links", "heliograph._util.greenlet")
 
 def interrupt_at(point):
     # Python runs signal handlers at these points, in whichever greenlet is running.

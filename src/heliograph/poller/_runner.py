@@ -15,7 +15,6 @@ import asyncio
 import logging
 import math
 import random
-import sys
 import threading
 from collections.abc import Mapping
 from contextvars import Context
@@ -26,6 +25,7 @@ from heliograph._argument_checks import EventHandle, accepts_arguments, check_na
 from heliograph._core.policy import record
 from heliograph._core.spans import stacktrace
 from heliograph._util.forks.threads import BackgroundThread
+from heliograph._util.greenlet_loop import new_event_loop
 from heliograph._util.public_classes import set_module
 from heliograph.events import (
     POLLER_FAILURE,
@@ -262,8 +262,7 @@ class Poller:
         Raises:
             RuntimeError: The poller is already running.
         """
-        _warn_if_threads_are_greenlets()
-        loop = asyncio.new_event_loop()
+        loop = new_event_loop()
         try:
             session = Context().run(self._open_session, loop)
         except RuntimeError:
@@ -348,7 +347,7 @@ class Poller:
         async def poll() -> None:
             outcomes.update(await self.poll_async())
 
-        run_and_close(asyncio.new_event_loop(), poll(), self._grace_s)
+        run_and_close(new_event_loop(), poll(), self._grace_s)
         return outcomes
 
     def _open_session(self, loop: asyncio.AbstractEventLoop) -> Session:
@@ -498,16 +497,6 @@ class Poller:
                 "it was removed" if policy == "remove" else "it will run again on schedule",
                 exc_info=None if redacted else failure,
             )
-
-
-def _warn_if_threads_are_greenlets() -> None:
-    is_patched = getattr(sys.modules.get("gevent.monkey"), "is_module_patched", None)
-    if is_patched is not None and is_patched("threading"):
-        _log.warning(
-            "under gevent, the poller's event loop shares the application's OS thread, where "
-            "Django's ORM and asyncio.run will now raise; if you need them, use sync or threaded "
-            "workers"
-        )
 
 
 def _exception_kind(failure: BaseException) -> Literal["error", "exit", "cancelled"]:

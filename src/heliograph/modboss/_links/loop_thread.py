@@ -18,7 +18,7 @@ from contextlib import suppress
 from typing import Any, Final
 
 from heliograph._util.async_waiting import running, signal
-from heliograph.modboss._links.greenlet_loop import GreenletLoop, are_threads_greenlets
+from heliograph._util.greenlet_loop import GreenletLoop, new_event_loop
 from heliograph.modboss.faults import LinkLostError
 
 THREAD_NAME: Final = "heliograph.modboss"
@@ -62,7 +62,7 @@ class _LoopThread:
         with self._lock:
             if self._loop is not None:
                 return self._loop
-            loop = GreenletLoop() if are_threads_greenlets() else asyncio.new_event_loop()
+            loop = new_event_loop()
             self._loop = loop
         # Under gevent, `start` lets other greenlets run, which would deadlock on an unpatched lock.
         threading.Thread(target=_run_forever, args=(loop,), name=THREAD_NAME, daemon=True).start()

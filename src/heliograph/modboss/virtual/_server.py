@@ -10,6 +10,7 @@ import threading
 from collections.abc import Collection, Container
 from typing import Any, Final, Literal, Self, TypeAlias
 
+from heliograph._util.greenlet_loop import new_event_loop
 from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss._transports import Framing, RtuOverTcp, Serial, Tcp, Tls, Transport, Udp
@@ -319,7 +320,7 @@ class VirtualServer:
 
         def run() -> None:
             try:
-                asyncio.run(serve())
+                asyncio.run(serve(), loop_factory=new_event_loop)
             except BaseException:
                 if startup_result and startup_result[0] is not None:
                     return  # `start_thread` re-raises the error in the calling thread

@@ -18,6 +18,7 @@ from typing import Any, ParamSpec, Self, TypeVar, overload
 from anyio.from_thread import start_blocking_portal
 
 from heliograph import Error, Ok
+from heliograph._util.greenlet_loop import new_event_loop
 from heliograph._util.public_classes import set_module
 from heliograph.partisan._limits import check_seconds
 from heliograph.partisan._local.inbox import Inbox, ThreadedReader, Traced
@@ -76,7 +77,8 @@ class LoopThread:
     def __enter__(self) -> Self:
         with ExitStack() as stack:
             stack.callback(self._release_pending_calls)
-            portal = stack.enter_context(start_blocking_portal())
+            options = {"loop_factory": new_event_loop}
+            portal = stack.enter_context(start_blocking_portal(backend_options=options))
             self._loop = portal.call(asyncio.get_running_loop)
             self._loop_thread_id = portal.call(threading.get_ident)
             stack.callback(setattr, self, "has_ended", True)
