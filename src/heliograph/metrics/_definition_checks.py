@@ -7,7 +7,7 @@ import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from inspect import Parameter, signature
+from inspect import Parameter
 from itertools import pairwise
 from math import inf, isfinite
 from operator import attrgetter, itemgetter, methodcaller
@@ -16,6 +16,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 from heliograph import EventNameError
 from heliograph._argument_checks import NameOrHandle, check_name, resolve_events
 from heliograph._util.files.problems import shorten
+from heliograph._util.signatures import signature_of
 from heliograph.catalog._metric_defaults import default_buckets
 from heliograph.catalog._model import ERROR_TYPE, SPAN_ENDINGS, Instrument
 from heliograph.catalog._units import conversion, intended_ucum_code, same_family
@@ -257,7 +258,7 @@ class DefinitionBuilder:
             # Some Python versions report their signature as (*args, **kwargs).
             return _first_only(function, len(names))
         try:
-            parameters = signature(function).parameters.values()
+            parameters = signature_of(function).parameters.values()
         except TypeError, ValueError:
             return _first_only(function, len(names))  # a builtin, such as len
         positional = [p for p in parameters if p.kind <= Parameter.POSITIONAL_OR_KEYWORD]

@@ -23,11 +23,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field
 from functools import partial
-from inspect import signature
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from heliograph._util.hosts import format_address
+from heliograph._util.signatures import signature_of
 from heliograph.modboss._engine.attempts import run_without_loop
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.blocking_calls import start_blocking
@@ -135,7 +135,7 @@ class PymodbusClient(ABC):
         self.message_spacing: float = 0.0
         self.may_probe: bool = True
         # The argument was renamed in 3.10.
-        parameters = signature(client.read_coils).parameters
+        parameters = signature_of(client.read_coils).parameters
         self._unit_keyword = "device_id" if "device_id" in parameters else "slave"
         # Versions without this argument have a client option for broadcasts instead.
         self.can_broadcast: bool = "no_response_expected" in parameters and self._has_serial_framing

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import datetime as dt
 import enum
-import inspect
 import re
 from collections.abc import Callable
 from collections.abc import Mapping as MappingOf
@@ -15,6 +14,7 @@ from itertools import takewhile
 from typing import Any, Final, NamedTuple, TypeVar, get_args, overload
 
 from heliograph._util.files.problems import did_you_mean
+from heliograph._util.signatures import signature_of
 from heliograph.modboss.codecs._arrays import Array
 from heliograph.modboss.codecs._base import Codec, Compiled, Endian, RegisterCodec
 from heliograph.modboss.codecs._bits import BitField, Bits, Boolean, Part, Raw
@@ -514,7 +514,7 @@ def _inspect_function(name: str, call: Any, missing_message: str) -> Function:
     if not callable(call):
         return Function(name, None, error_message=f"{name} is not a function")
     try:
-        signature = inspect.signature(call)
+        signature = signature_of(call)
     except ValueError:  # a builtin without a signature
         return Function(name, call)
     if next(iter(signature.parameters), None) == "self":

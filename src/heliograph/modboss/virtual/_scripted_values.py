@@ -3,12 +3,12 @@
 
 from __future__ import annotations
 
-import inspect
 import math
 from collections.abc import Callable
 from typing import Any
 
 from heliograph._util.public_classes import set_module
+from heliograph._util.signatures import signature_of
 
 
 @set_module("heliograph.modboss.virtual")
@@ -47,7 +47,7 @@ class Script:
 
 def _takes_positional_argument(function: Callable[..., Any]) -> bool:
     try:
-        inspect.signature(function).bind_partial(0.0)
+        signature_of(function).bind_partial(0.0)
     except TypeError, ValueError:  # ValueError: a built-in function without a signature
         return False
     return True
