@@ -393,6 +393,18 @@ async def test_unanswered_write_is_sent_once_and_has_an_unknown_outcome(kind: st
     assert functions == [6]
 
 
+@pytest.mark.parametrize("response", ["03 02 0007", "10 0005 0001", "83 02"])
+@virtual_time
+async def test_write_is_not_resent_after_a_response_to_another_function(
+    kind: str, response: str
+) -> None:
+    async with open_doser(kind, response, "06 0005 0001") as (doser, functions):
+        with pytest.raises(DeviceError):
+            await doser.write({"dose": 1})
+
+    assert functions == [6]
+
+
 @virtual_time
 async def test_unanswered_write_succeeds_if_it_reads_back(kind: str) -> None:
     async with open_doser(kind, None, "03 02 0007") as (doser, functions):

@@ -147,8 +147,9 @@ def test_threads_share_the_connection_with_a_device(client: ModbusTcpClient) -> 
 def test_request_retried_by_pymodbus_is_not_retried_again(server: VirtualServer) -> None:
     server.inject(Silence(), addresses=0)
     server.inject(Refuse(6), addresses=10, times=1)
+    timeout_s = WAIT_TIMEOUT_S if BEFORE_3_17 else 3  # later versions ignore the change below
     with (
-        ModbusTcpClient("127.0.0.1", port=server.port, timeout=WAIT_TIMEOUT_S, retries=0) as client,
+        ModbusTcpClient("127.0.0.1", port=server.port, timeout=timeout_s, retries=0) as client,
         capture("modboss.read_callback.start") as requests,
     ):
         client.comm_params.timeout_connect = 0.02  # it has connected, and no response will come
@@ -169,7 +170,7 @@ def test_request_retried_by_pymodbus_is_not_retried_again(server: VirtualServer)
 async def test_cancellation_propagates_to_the_caller() -> None:
     device = VirtualDevice(Thermostat, VALUES)
     async with VirtualServer(device) as server:
-        server.inject(Silence())
+        server.inject(Silence(), addresses=10)
         for request_count, kind in enumerate((AsyncModbusTcpClient, ModbusTcpClient), 1):
             client: Any = kind("127.0.0.1", port=server.port, timeout=3, retries=0)
             if kind is AsyncModbusTcpClient:
@@ -180,7 +181,50 @@ async def test_cancellation_propagates_to_the_caller() -> None:
             reading.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await reading
+            if kind is ModbusTcpClient and not BEFORE_3_17:
+                # In 3.17.0, closing the client would block the request's thread forever.
+                await thermostat.read("outdoor_temp")
             client.close()
+
+
+class ClientWithHiddenSender(ModbusTcpClient):
+    """Sends through something other than its socket, so that its own `retries` have no effect."""
+
+    connected = True
+
+    def connect(self) -> bool:
+        return True
+
+    def execute(self, *_: Any) -> Any:
+        raise TimeoutError
+
+
+def test_write_is_rejected_if_the_client_may_resend_it_regardless() -> None:
+    with Device(Thermostat, ClientWithHiddenSender("127.0.0.1")) as thermostat:
+        with pytest.raises(OptionError, match="pymodbus"):
+            thermostat.write({"setpoint": 25})
+        with pytest.raises(ReplyTimeoutError):
+            thermostat.read("setpoint")
+
+
+def test_client_without_retries_may_write_through_a_hidden_sender() -> None:
+    client = ClientWithHiddenSender("127.0.0.1", retries=0)
+    with Device(Thermostat, client) as thermostat, pytest.raises(ReplyTimeoutError):
+        thermostat.write({"setpoint": 25})
+
+
+def test_write_is_rejected_if_the_client_has_no_retry_setting(
+    client: ModbusTcpClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with monkeypatch.context() as patch, Device(Thermostat, client) as thermostat:
+        patch.delattr(client, "retries")
+        patch.delattr(client.transaction, "retries")
+        if not BEFORE_3_17:
+            patch.delattr(client._async_client.ctx, "retries")
+        with pytest.raises(OptionError, match="pymodbus"):
+            thermostat.write({"setpoint": 25})
+
+    assert client.read_holding_registers(10, **UNIT).registers == [20]
 
 
 def test_failed_connect_raises_unreachable(server: VirtualServer) -> None:

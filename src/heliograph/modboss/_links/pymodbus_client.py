@@ -20,6 +20,7 @@ from abc import ABC, abstractmethod
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from contextvars import ContextVar, copy_context
 from dataclasses import dataclass, field
 from functools import partial
@@ -268,13 +269,10 @@ class PymodbusClient(ABC):
         return self._is_blocking and self._has_serial_framing and is_network
 
     async def _resynchronize_and_send(self, request: _Request) -> Any:
-        """Send a request after any probes. A write is sent only once, since it may be a command."""
+        """Send a request after any probes."""
         if request.device_id in self._state.late:
             await self._resynchronize(request)
-        if request.confirmation is None:
-            return await self._send(request)
-        with suspend_retries(self._client):
-            return await self._send(request)
+        return await self._send(request)
 
     async def _send(self, request: _Request, *, is_probe: bool = False) -> Any:
         """Send one request, validate its response, and record whether another may still arrive."""
@@ -283,16 +281,19 @@ class PymodbusClient(ABC):
         started_at = time.monotonic()
         token = reported.set(True)
         try:
-            response = await self._call(
-                request, method, {self._unit_keyword: device_id, **arguments}
-            )
+            self._connect()
+            # A write is sent only once, since it may be a command.
+            with nullcontext() if request.confirmation is None else suspend_retries(self._client):
+                response = await self._call(
+                    request, method, {self._unit_keyword: device_id, **arguments}
+                )
         except Exception as error:
             fault = fault_of(error, self._describe(request))
             if fault is None:
                 raise
             if fault.doubt:
                 self._state.late.expire(device_id)
-                self._record_missed(request, self._count_transmissions(started_at))
+                self._record_missed(request, self._count_transmissions(request, started_at))
             raise fault from error
         finally:
             reported.reset(token)
@@ -311,7 +312,7 @@ class PymodbusClient(ABC):
         device_id, function, address, quantity, _, _ = request
         late = self._state.late
         # Each transmission may get a response. Only pymodbus 3.10 to 3.16 report their retries.
-        retries = getattr(response, "retries", self._count_transmissions(started_at) - 1)
+        retries = getattr(response, "retries", self._count_transmissions(request, started_at) - 1)
         refusal: ExceptionReplyError | WriteMismatchError | None = None
         try:
             self._validate(request, response, is_probe=is_probe)
@@ -359,8 +360,10 @@ class PymodbusClient(ABC):
             # Any other read is unambiguous, so its caller reports a wrong number of values.
             raise DesyncError(f"{self._describe(request)}: the response belongs to another request")
 
-    def _count_transmissions(self, started_at: float) -> int:
+    def _count_transmissions(self, request: _Request, started_at: float) -> int:
         """Return how many times the client may have sent a request, judging by its duration."""
+        if request.confirmation is not None:
+            return 1
         timeout_s = self._client.comm_params.timeout_connect
         timeouts = int((time.monotonic() - started_at) / timeout_s) if timeout_s else 0
         return min(1 + timeouts, max_transmissions_of(self._client))
@@ -377,6 +380,10 @@ class PymodbusClient(ABC):
     @abstractmethod
     async def _request(self, request: _Request) -> Any:
         """Lock the client, resynchronize the unit if necessary, and send the request."""
+
+    @abstractmethod
+    def _connect(self) -> None:
+        """Connect if the client would do that for a request."""
 
     @abstractmethod
     async def _call(
@@ -404,6 +411,9 @@ class _AsyncPymodbusClient(PymodbusClient):
                 state.busy_until = 0.0
             return await self._resynchronize_and_send(request)
 
+    def _connect(self) -> None:
+        """Do nothing, because an async client reconnects in the background."""
+
     async def _call(
         self, request: _Request, method: Callable[..., Any], arguments: Mapping[str, Any]
     ) -> Any:
@@ -415,7 +425,7 @@ class _AsyncPymodbusClient(PymodbusClient):
             return await method(**arguments)
         finally:
             if task.cancelling() > cancellations:
-                self._record_missed(request, self._count_transmissions(started_at))
+                self._record_missed(request, self._count_transmissions(request, started_at))
                 if self._has_serial_framing:
                     timeout_s = self._client.comm_params.timeout_connect
                     self._state.busy_until = time.monotonic() + timeout_s
@@ -460,14 +470,16 @@ class _SyncPymodbusClient(PymodbusClient):
             self._task = task
             return run_without_loop(self._resynchronize_and_send(request))
 
-    async def _call(
-        self, request: _Request, method: Callable[..., Any], arguments: Mapping[str, Any]
-    ) -> Any:
+    def _connect(self) -> None:
         # The method would connect too, but then send the request even if it was canceled meanwhile.
         if not self._task.cancelling() and not self._client.connect():
             raise sys.modules["pymodbus.exceptions"].ConnectionException(
                 f"Failed to connect[{self._client}]"
             )
+
+    async def _call(
+        self, request: _Request, method: Callable[..., Any], arguments: Mapping[str, Any]
+    ) -> Any:
         if self._task.cancelling():
             raise asyncio.CancelledError(self._describe(request))
         try:

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.write_checks import Confirmation
-from heliograph.modboss.errors import DeviceError
+from heliograph.modboss.errors import DeviceError, OptionError
 from heliograph.modboss.faults import (
     CorruptReplyError,
     LinkError,
@@ -61,8 +61,23 @@ def max_transmissions_of(client: Any) -> int:
 
 @contextmanager
 def suspend_retries(client: Any) -> Iterator[None]:
-    """Keep a pymodbus client from resending requests during the block."""
+    """Keep a pymodbus client from resending requests during the block. Connect it first.
+
+    Raises:
+        OptionError: The client may resend requests, and the setting for that can't be found.
+    """
     settings = _find_retry_settings(client)
+    # Since 3.17, a synchronous network client has no socket. When it connects, it creates an async
+    # client with a copy of its `retries`, and sends through that one.
+    if getattr(client, "socket", True) is None and client.connected:
+        copies = _find_retry_settings(getattr(client, "_async_client", None))
+        if copies or max_transmissions_of(client) > 1:
+            settings = copies
+    if not settings:
+        raise OptionError(
+            f"can't keep this version of pymodbus from resending a write through {client}, so "
+            "nothing was sent; pass a transport such as Tcp(host) instead of the client"
+        )
     for owner, _ in settings:
         owner.retries = 0
     try:
