@@ -18,7 +18,8 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the script runs on Debian"),
 ]
 
-DEFAULT_STAGES = ["test", "docs", "slow", "unit", "prometheus-3", "engines", "counts"]
+DEFAULT_STAGES = ["test", "docs", "slow", "unit", "prometheus-3"]
+DEFAULT_STAGES += ["latest-pymodbus", "engines", "counts"]
 RELEASE_STAGES = ["recipes", "demo", "types-all", "suites", "oldest", "newest"]
 RELEASE_STAGES += ["forky", "without-gil", "windows-tests"]
 
@@ -34,7 +35,7 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     run = Path(shutil.copy(REPOSITORY / ".ci" / "run", directory))
     shutil.copy(REPOSITORY / ".python-version", root)
     commands = ["apt-get", "dpkg-query", "make"]
-    commands += ["engines", "otelcol", "prometheus", "promtool", "recipes"]
+    commands += ["engines", "latest-pymodbus", "otelcol", "prometheus", "promtool", "recipes"]
     commands += ["counts", "test-as-user", "test-on", "windows-tests", "without-gil"]
     defaults = dict.fromkeys(commands, "") | {
         "python": 'echo "$0"',  # an existing file, as the path of libpython
