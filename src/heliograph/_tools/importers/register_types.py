@@ -102,6 +102,9 @@ def encoding_of(text: str, count: int | None) -> Encoding:
     byte_order = next(iter(byte_orders), None)
 
     kinds = [kind for kind, _ in names] or signs
+    # A float has no sign prefix, so `U16 float` is an integer and its type after scaling.
+    if sizes and tokens[0] in _SIGNS and kinds[0] == "float" and _SIZE.fullmatch(tokens[1]):
+        kinds = [signs[0], *kinds]
     families = [kind.removeprefix("u") for kind in kinds]
     used = len(signs) + len(names) + len(sizes) + len(orders)
     has_leftovers = used < sum(token not in _FILLERS for token in tokens)
