@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
@@ -10,7 +11,7 @@ import pytest
 from heliograph.apps.gateway import DEFAULT, load
 from heliograph.apps.gateway._config_warnings import warnings
 from heliograph.modboss import Schema, holding_register
-from tests.support.gateway import run_gateway
+from tests.support.gateway import gateway_with_device, run_gateway
 from tests.support.virtual_time import virtual_time
 
 PUMP_FILE = """\
@@ -19,6 +20,8 @@ holding_registers:
   level: {address: 1, codec: int16}
   state: {address: 2, enum: {0: idle, 1: running}, mode: rw}
   label: {address: 3, count: 4, codec: text}
+  reset: {address: 8, codec: uint16, mode: w}
+  timer: {address: 9, codec: uint16, mode: rw}
   total: {add: [speed, level]}
 """
 CLUSTER = "cluster: {name: a@b, listen: '127.0.0.1:80', %s}"
@@ -61,6 +64,9 @@ def two_pumps(first: str, second: str) -> str:
         (pump("ignore: {label: {above: 8}}"), "label of a is a string"),
         (pump("writes: {state: {maximum: 1}}"), "state of a is not numeric"),
         (pump("groups: {g: {dead_bands: {level: 1}}, h: {every: 5}}"), "group h exports every"),
+        (pump("writes: {speed: {for: 60, safe: 0}}"), "`repeats: true`"),
+        (pump("writes: {speed: {max_per_day: 9}}"), "`repeats: true`"),
+        (pump("writes: {123.Conn: {max_per_day: 9}}", "sunspec"), "`repeats: true`"),
         (pump("spacing: 50"), "`spacing` is 50 s"),
         (pump("timeout: 1000"), "`timeout: 1000 ms`"),
         (pump("single_writes: false"), "`single_writes`"),
@@ -103,6 +109,10 @@ def test_ineffective_combination_is_reported(text: str, expected: str) -> None:
         pump("groups: {g: {every: 10 min}}, close_after: 5"),
         pump("groups: {g: {every: 10 min, repeat: 10 min}}"),
         pump("groups: {g: {every: 5, repeat: 1, log: false}}"),
+        pump("writes: {speed: {for: 60, safe: 0, repeats: true}}"),
+        pump("writes: {speed: &rule {max_per_day: 9, repeats: false}, timer: *rule}"),
+        pump("writes: {speed: {for: 60, safe: 0, timer: timer}}"),
+        pump("writes: {reset: {max_per_day: 9}}"),
         pump("single_writes: false, writes: {speed: {maximum: 9}, state: {}}"),
         pump("serve: [{listen: '127.0.0.1:5020', allow: [127.0.0.1]}]"),
         two_pumps("'tcp://h?timeout=1', connect_delay: 1", "'tcp://H:502'"),
@@ -149,3 +159,22 @@ async def test_gateway_logs_warnings_at_startup(
 ) -> None:
     async with run_gateway(tmp_path, {"devices": {}, "catalogs": ["gateway"]}):
         assert "`catalogs` has no effect" in caplog.text
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(("settings", "count"), [({}, 1), ({"repeats": False}, 0)])
+@virtual_time
+async def test_first_skipped_write_is_logged_unless_the_rule_specifies_repeats(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, settings: dict[str, bool], count: int
+) -> None:
+    schema = "holding_registers: {limit: {address: 0, mode: rw}}"
+    writes = {"limit": {"for": 600, "safe": 6, **settings}}
+    async with gateway_with_device(tmp_path, schema, writes=writes) as (gateway, device):
+        await gateway.write("pump", limit=10)
+        assert "skipped" not in caplog.text
+        for _ in range(3):
+            await asyncio.sleep(15)
+            await gateway.write("pump", limit=10)
+
+        assert device.written == [("limit", 10)]
+    assert caplog.text.count("skipped a write of limit of pump") == count

@@ -19,6 +19,7 @@ from heliograph._util.hosts import is_loopback, split_address
 from heliograph.apps.gateway._cluster.fingerprints import Listener, list_listeners
 from heliograph.apps.gateway._config.alarm_limits import is_string, labels
 from heliograph.apps.gateway._config.gateway_config import (
+    REPEATS_ADVICE,
     DeviceConfig,
     GatewayConfig,
     Group,
@@ -63,6 +64,7 @@ def ineffective_settings(config: GatewayConfig) -> list[str]:
             continue
         messages += _check_filters(device)
         messages += _check_writes(device)
+        messages += _check_repeats(config, device)
         messages += _check_allowed_clients(device)
         messages += _check_timeout(device)
         for group in device.groups:
@@ -142,6 +144,15 @@ def _check_writes(device: DeviceConfig) -> Iterator[str]:
             )
     if not (device.writes or device.disabled_rules or device.options["single_writes"]):
         yield f"`single_writes` of {device.name} has no effect without `writes`; remove it"
+
+
+def _check_repeats(config: GatewayConfig, device: DeviceConfig) -> Iterator[str]:
+    for name in device.writes:
+        if config.may_starve_watchdog(device.name, name):
+            yield (
+                f"the write rule for {name} of {device.name} skips unchanged values, including "
+                f"keep-alive writes; {REPEATS_ADVICE}"
+            )
 
 
 def _check_allowed_clients(device: DeviceConfig) -> Iterator[str]:

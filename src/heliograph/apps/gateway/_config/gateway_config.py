@@ -59,6 +59,11 @@ class Serve:
     meter: str | None = None
 
 
+REPEATS_ADVICE: Final = (
+    "add `repeats: true` to the rule if the device has a watchdog, and `repeats: false` otherwise"
+)
+
+
 @dataclass(frozen=True, slots=True)
 class WriteRule:
     """The constraints on writing a mapping. See the gateway file reference.
@@ -74,6 +79,12 @@ class WriteRule:
     max_per_day: int | None = None
     timer: str | None = None
     repeats: bool = False
+
+    @property
+    def skips_unchanged(self) -> bool:
+        """Whether a value that the device already holds isn't written, to spare its memory."""
+        spares_memory = self.lease is not None or self.max_per_day is not None
+        return spares_memory and not self.repeats and self.timer is None
 
     def forbids(self, value: object) -> str | None:
         """Return the reason why a value must not be written, or None if it is allowed."""
@@ -144,6 +155,11 @@ class DeviceConfig:
     def sleeps(self) -> bool:
         """Whether the device is currently within its `silent_hours`."""
         return any(hours.now() for hours in self.silent_hours)
+
+    def is_write_only(self, name: str) -> bool:
+        """Return whether a mapping can't be read. SunSpec points, which are found later, can."""
+        mapping = self.schema.mappings.get(name)
+        return mapping is not None and not mapping.readable
 
     def polled_names(self) -> list[str]:
         """Return the names of the mappings that at least one group reads."""
@@ -322,6 +338,13 @@ class GatewayConfig:
     def specifies(self, *path: str | int) -> bool:
         """Return whether the file sets a key, under its current or its former name."""
         return path in self.specified_keys
+
+    def may_starve_watchdog(self, device: str, mapping: str) -> bool:
+        """Return whether a rule skips unchanged values although the file doesn't say so."""
+        config = self.devices[device]
+        if not config.writes[mapping].skips_unchanged or config.is_write_only(mapping):
+            return False
+        return not self.specifies("devices", device, "writes", mapping, "repeats")
 
     def new_mistakes(self, new: GatewayConfig) -> list[str]:
         """Return the mistakes that `new` would introduce, for which a reload is rejected."""

@@ -176,7 +176,8 @@ _WRITE: Final = Record(
             "Whether to rewrite a value that the device already holds despite `for` or "
             "`max_per_day`: on every client write and, with `for`, every 5 seconds. EV chargers "
             "and inverters with a watchdog need this, or they return to full power. Repeated "
-            "writes do not count toward `max_per_day`",
+            "writes do not count toward `max_per_day`. If a rule skips unchanged values and omits "
+            "this key, the gateway warns",
             default=False,
         ),
         Key(

@@ -394,6 +394,7 @@ class SetPoints:
         self._reject_during_change(name)  # one may have started while the device was being read
         if output.guard is not None:
             output.guard()
+        config = self._config()
         await self._store.commit(plans.values(), boot_time)
         if required:
             confirmed = False
@@ -414,6 +415,8 @@ class SetPoints:
             read_back_soon = plan.changes and not rules[mapping].repeats
             self._leases.note_write((name, mapping), read_back_soon=read_back_soon)
             self._reporter.note_success(name, mapping, writer)
+            if not required and config.may_starve_watchdog(name, mapping):
+                self._reporter.warn_of_skip(name, mapping, writer)
             if plan.changes and not plan.point.is_rounding(current[mapping]):
                 old = previous[mapping]
                 old_value = old.value if old is not None and old.in_flight else current[mapping]

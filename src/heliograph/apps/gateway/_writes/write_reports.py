@@ -3,9 +3,11 @@
 
 from __future__ import annotations
 
+import logging
 import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from heliograph.apps.gateway._config.gateway_config import REPEATS_ADVICE
 from heliograph.apps.gateway._config.written_values import (
     format_value,
 )
@@ -43,6 +45,8 @@ gets feedback on each attempt, but a client sending a new value every second can
 _MAX_TRACKED_REJECTIONS: Final = 1000
 """How many reported rejections are tracked for deduplication. Further ones go unreported until some
 expire. Chosen to exceed what a site produces."""
+
+_log: Final = logging.getLogger("heliograph.gateway")
 
 
 def report_write(device: str, mapping: str, old: Any, new: Any, writer: str, reason: str) -> None:
@@ -117,6 +121,8 @@ class RejectionReporter:
     def __init__(self) -> None:
         self._faults = FaultIsolator()
         self._suppressed_until: dict[_Rejection, float] = {}
+        self._skipped: set[tuple[str, str]] = set()
+        """The devices and mappings that `warn_of_skip` has named, at most one per write rule."""
 
     def report(
         self, device: str, mapping: str, value: Any, writer: str, error: RefusedError
@@ -146,6 +152,13 @@ class RejectionReporter:
             "reason": str(error),
         }
         WRITE_REFUSED.execute({}, metadata)
+
+    def warn_of_skip(self, device: str, mapping: str, writer: str) -> None:
+        """Log the first skipped write of a value, which may have been meant to feed a watchdog."""
+        if (device, mapping) not in self._skipped:
+            self._skipped.add((device, mapping))
+            text = "skipped a write of %s of %s by %s, because the value is unchanged; %s"
+            _log.warning(text, mapping, device, writer, REPEATS_ADVICE)
 
     def note_success(self, device: str, mapping: str, writer: str) -> None:
         """Report rejections sooner after a successful write, since they indicate a new problem."""

@@ -400,8 +400,7 @@ def plan_write(
         rolled_back_by="",
         at=_next_version(point, now),
     )
-    spares_memory = rule.lease is not None or rule.max_per_day is not None
-    may_skip = unchanged and spares_memory and not resets_device_timer
+    may_skip = unchanged and rule.skips_unchanged
     return Plan(point, required=not may_skip, changes=changes)
 
 
