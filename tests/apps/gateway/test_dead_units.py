@@ -159,8 +159,9 @@ async def test_timeout_of_a_neighbor_does_not_keep_a_lease_from_ending_early(tmp
         assert line.value(1, LIMIT) == SAFE
 
 
+@pytest.mark.parametrize("failure_s", [0, 10.5])
 @long_virtual_time
-async def test_expired_leases_of_dead_units_do_not_starve_a_healthy_units_watchdog(tmp_path):
+async def test_leases_of_dead_units_do_not_starve_a_healthy_units_watchdog(tmp_path, failure_s):
     (tmp_path / "unit.yaml").write_text(DEVICE_FILE)
     line = SharedLine()
     async with line.serve("tcp") as url:
@@ -175,6 +176,7 @@ async def test_expired_leases_of_dead_units_do_not_starve_a_healthy_units_watchd
             for name in devices:
                 await gateway.wait_for_device(name)
                 await gateway.write(name, limit=50)
+            await asyncio.sleep(failure_s)
             line.dead.update(range(2, 10))
             await asyncio.sleep(250)
             feeds = [request.at for request in line.executed(1, WRITE_REGISTER, LIMIT)]
@@ -183,9 +185,7 @@ async def test_expired_leases_of_dead_units_do_not_starve_a_healthy_units_watchd
             await asyncio.sleep(40)
             assert {line.value(unit, LIMIT) for unit in range(2, 10)} == {SAFE}
 
-    *gaps, longest = sorted(later - earlier for earlier, later in pairwise(times))
-    assert longest < 30, "until each unit has missed its first request"
-    assert max(gaps) < 10
+    assert max(later - earlier for earlier, later in pairwise(times)) < 10
 
 
 @long_virtual_time

@@ -96,6 +96,8 @@ class SharedLink(Link):
         return super()._run(start, device_id)
 
     def _observe(self, request: Request, outcome: Any) -> None:
+        if IS_LEASE_CHECK.get() and isinstance(outcome, DeviceError):
+            self._scheduler.put_calls_first(request.started_at)
         if (device := self._shared.get(request.device_id)) is not None:
             device.observe(
                 request.function, request.address, request.argument, outcome, request.started_at

@@ -7,6 +7,7 @@ A job is a request, a read-modify-write, a connect or a disconnect. The invarian
     is any other job. Otherwise, a write would wait for the timeouts of all queued polls.
 *   After a poll's request has failed, calls go first for as long as it took, so that a read and the
     write that follows it don't wait for one timeout each. Polls never overtake any job.
+*   During that time, *deferrable* calls wait for the others, since their units may be dead too.
 *   A caller only awaits its job's result. Its cancellation never changes the state.
 *   Every job that starts ends in `finish`, whether or not its caller is still waiting.
 *   A request is only sent directly after `begin_request`, which stops a job that has no caller.
@@ -60,6 +61,8 @@ DELEGATED: Final = State.DELEGATED
 
 polling_task: Final = ContextVar[asyncio.Task[Any] | None]("heliograph_polling_task", default=None)
 """The task whose jobs are polls. A flag would also mark the tasks that its callbacks start."""
+is_deferrable: Final = ContextVar("heliograph_is_deferrable", default=False)
+"""Whether other calls may overtake those of the current context after a failed request."""
 
 
 @dataclass(slots=True, eq=False)
@@ -148,7 +151,7 @@ class Scheduler:
 
     def _start_next(self) -> None:
         while self._queue:
-            job = self._calls[0] if self._calls and self._calls_go_first() else self._queue[0]
+            job = self._select_next()
             self._dequeue(job)
             if not job.result.done():
                 assert job.queued_since_ns is not None
@@ -159,8 +162,15 @@ class Scheduler:
         self.state = IDLE
         self._on_idle()
 
-    def _calls_go_first(self) -> bool:
-        return self._last_was_poll or time.monotonic() < self._calls_first_until
+    def _select_next(self) -> Job:
+        if self._calls and time.monotonic() < self._calls_first_until:
+            return min(self._calls, key=lambda job: job.context.get(is_deferrable, False))
+        return self._calls[0] if self._calls and self._last_was_poll else self._queue[0]
+
+    def put_calls_first(self, failure_started_at: float) -> None:
+        """Let calls go first for as long as a request has taken that has just failed."""
+        now = time.monotonic()
+        self._calls_first_until = now + (now - failure_started_at)
 
     def _dequeue(self, job: Job) -> None:
         self._queue.remove(job)
@@ -228,8 +238,7 @@ class Scheduler:
         result = self._current.result
         self._current = None
         if self._last_was_poll and isinstance(outcome, BaseException):
-            now = time.monotonic()
-            self._calls_first_until = now + (now - self._poll_started_at)
+            self.put_calls_first(self._poll_started_at)
         has_caller = not result.done()
         if has_caller and isinstance(outcome, BaseException):
             result.set_exception(outcome)

@@ -60,6 +60,7 @@ from heliograph.modboss import (
 )
 from heliograph.modboss._links.demotion import extend_turn
 from heliograph.modboss._links.restarts import Restart
+from heliograph.modboss._links.scheduler import is_deferrable
 from heliograph.store._clock_correction import uptime
 
 if TYPE_CHECKING:
@@ -263,9 +264,14 @@ class LeaseKeeper:
             silence = _find_long_silence(device)
             is_urgent = self._is_urgent(point)
             reading = None
+            # The lock holds up the device's other values too, so none of them may be owed a write.
+            is_deferrable.set(
+                not any(self._is_write_due(other) for other in self._store if other.device == name)
+            )
             try:
                 with nullcontext() if silence is None else silence.take_turn(force=is_urgent):
                     reading = await self._read_for_lease(device, key)
+                    is_deferrable.set(False)
                     await self._check(device, key, *reading, reread=True)
             except Exception as error:  # noqa: BLE001 - a later tick retries
                 if self._device(name) is not device:
