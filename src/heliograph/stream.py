@@ -43,6 +43,7 @@ from heliograph._core.context import with_bound
 from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import record
 from heliograph._util.async_waiting import pause, running, signal
+from heliograph._util.loss_logger import LossLogger
 from heliograph.events import (
     POLLER_FAILURE,
     STREAM_OVERFLOW,
@@ -57,6 +58,7 @@ _Guard: TypeAlias = Callable[
 
 __all__ = ["Snapshot", "Stream", "events"]
 
+_DEFAULT_CAPACITY: Final = 1024
 # A reader that never has to wait would otherwise starve the other tasks.
 _MAX_READS_WITHOUT_YIELD: Final = 64
 # Ctrl-C doesn't wake a blocked reader on Windows, or if another thread receives the signal. It can
@@ -67,6 +69,8 @@ _MAX_BLOCKING_WAIT_S: Final = 0.25
 _CONTAINERS: Final = frozenset({dict, list, set})
 _SCALARS: Final = frozenset({str, int, float, bool, type(None)})
 
+_loss_log: Final = LossLogger("heliograph")
+_has_logged_overflow = False
 _stream_ids: Final = count(1)
 _streams: Final[weakref.WeakSet[Stream]] = weakref.WeakSet()
 
@@ -221,6 +225,8 @@ class _Buffer:
                     overflow_started = self.overflowing = True
                     self.reported_drops += 1
             wake, self.wake = self.wake, None
+        if oldest is not None and self.capacity == _DEFAULT_CAPACITY:
+            _log_first_overflow(self.overflow_metadata["stream"], event)
         del oldest
         if overflow_started:
             self.report_drops(1)
@@ -461,7 +467,7 @@ class Stream:
 
 def events(
     *names: NameOrHandle,
-    capacity: int = 1024,
+    capacity: int = _DEFAULT_CAPACITY,
     name: str | None = None,
     telemetry: Telemetry | None = None,
 ) -> Stream:
@@ -472,7 +478,8 @@ def events(
 
     If the buffer is full, the oldest snapshot is dropped. `Stream.dropped` has the total, and
     `Snapshot.dropped` shows where the gaps are. `heliograph.stream.overflow` is emitted when the
-    overflow starts, and again when the reader has caught up.
+    overflow starts, and again when the reader has caught up. The process's first overflow of a
+    stream with the default capacity is also logged.
 
     Args:
         *names: Exact event names, or handles of events or spans. Duplicates are ignored.
@@ -488,6 +495,19 @@ def events(
         ValueError: `capacity` is less than 1.
     """
     return Stream(names, capacity, name, default() if telemetry is None else telemetry)
+
+
+def _log_first_overflow(name: str, event: str) -> None:
+    global _has_logged_overflow  # noqa: PLW0603 - an application may open a stream per client
+    if not _has_logged_overflow:
+        _has_logged_overflow = True
+        _loss_log.warning(
+            "The stream %r of %s drops its oldest events, because %d are unread. Read it faster, "
+            "or pass another capacity. Further overflows are not logged",
+            name,
+            event,
+            _DEFAULT_CAPACITY,
+        )
 
 
 def _is_loop_running() -> bool:
