@@ -51,7 +51,7 @@ from heliograph.partisan._protocol.effects import (
     PeerLeft,
     PeerUp,
 )
-from heliograph.partisan._services import lifecycle, shutdown
+from heliograph.partisan._services import exit_flush, lifecycle, shutdown
 from heliograph.partisan._services.blocking import BlockingInbox, LoopThread
 from heliograph.partisan._services.broadcasts import Broadcasts
 from heliograph.partisan._services.call_thread import CallThread
@@ -945,7 +945,8 @@ class BlockingNode(LoopThread):
     exits, calls that are still blocked raise `NodeClosedError`, and iteration over inboxes stops.
 
     `send`, `try_send` and `broadcast` may return before the node's thread has the message, so call
-    `flush` before `os._exit`.
+    `flush` before `os._exit`. At a normal exit, a node that is still open flushes for up to
+    `Limits.shutdown_timeout`.
 
     Attributes:
         node: The underlying `Node`. Use `run` to call its other methods.
@@ -968,6 +969,7 @@ class BlockingNode(LoopThread):
             self.node._broadcasts,
             self._loop.call_soon_threadsafe,
         )
+        exit_flush.register(self.node._driver, self._loop)
         return self
 
     def __exit__(
@@ -980,6 +982,7 @@ class BlockingNode(LoopThread):
         try:
             super().__exit__(kind, failure, trace)
         finally:
+            exit_flush.unregister(self.node._driver)
             self._call_thread.stop(self.node._calls.remaining_grace_period())
             self._callback_thread.stop(self.node._calls.remaining_grace_period())
 

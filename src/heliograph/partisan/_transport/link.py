@@ -292,6 +292,11 @@ class Link(asyncio.BufferedProtocol):
             if end > sent and is_lost_if_unsent(frame):
                 ends.append(end)
 
+    def count_unsent_messages(self) -> int:
+        """Count the messages without `ack` that the socket has not completely accepted."""
+        buffered = sum(end > self.sent_bytes for end in self._buffered_message_ends)
+        return buffered + count_lost_messages(self._send_queue)
+
     def _count_buffered_messages(self) -> int:
         """Count and stop tracking the messages that the transport has not completely sent."""
         ends = self._buffered_message_ends
