@@ -123,6 +123,9 @@ class Limits:
             acknowledgments. A node that is leaving only waits that long while peers make progress.
         calls: Maximum number of remote calls served concurrently. Further calls are rejected with
             `{badrpc, system_limit}`.
+        inbox_bytes: The encoded size of unread `ack=True` messages at which an inbox is full, or
+            `math.inf` for no limit. It doesn't apply to an inbox that has an explicit `capacity`
+            or drops messages.
     """
 
     frame: int = 64 * 1024 * 1024
@@ -135,6 +138,7 @@ class Limits:
     shutdown_timeout: Seconds = 5.0
     flush_timeout: Seconds = 30.0
     calls: int = 1024
+    inbox_bytes: float = 200_000_000
 
     def __post_init__(self) -> None:
         store_as_seconds(self, "handshake", "shutdown_timeout", "flush_timeout")

@@ -693,7 +693,8 @@ class Node:
 
         Args:
             name: The name to register.
-            capacity: Maximum number of buffered messages. Defaults to `Limits.inbox`.
+            capacity: Maximum number of buffered messages. Defaults to `Limits.inbox`, and then
+                `Limits.inbox_bytes` applies too.
             overflow: The policy for a full inbox; see `Overflow`.
 
         Raises:

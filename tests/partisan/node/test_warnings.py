@@ -2,6 +2,7 @@
 """A node logs failures and losses by name, and at most once a minute for each subject."""
 
 import asyncio
+import logging
 from datetime import timedelta
 from itertools import product
 
@@ -216,3 +217,30 @@ async def test_rate_limit_evicts_departed_peers(caplog):
 
         assert len(drop_warnings(caplog)) == 5
         assert len(shop._messaging.reporter._muted_until) == 1
+
+
+@virtual_time
+async def test_unknown_inbox_is_logged_once_per_peer(caplog, monkeypatch):
+    monkeypatch.setattr(logging.getLogger("heliograph.partisan"), "disabled", True)
+    async with cluster("a", "b", "c", protocol=ProtocolConfig()) as (a, b, c):
+        for sender, name in product([a, b], ["odrers", "jbos"]):
+            await sender.send(c.name, name, "tea")
+            await asyncio.sleep(1)
+
+    first, second = caplog.messages
+    assert a.name in first
+    assert "odrers" in first
+    assert b.name in second
+
+
+@virtual_time
+async def test_late_registration_closed_inbox_and_erlang_service_are_not_logged(caplog):
+    async with cluster("a", "b", protocol=ProtocolConfig()) as (a, b):
+        b.register("closed").close()
+        await a.send(b.name, "closed", "tea")
+        await a.send(b.name, "partisan_gen_supervisor", "tea")
+        await a.send(b.name, "orders", "tea", ack=True)
+        await asyncio.sleep(1)
+        assert await b.register("orders").receive() == "tea"
+
+    assert caplog.messages == []

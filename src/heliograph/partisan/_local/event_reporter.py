@@ -25,6 +25,7 @@ if TYPE_CHECKING:
 
 _MAX_WARNED_NAMES: Final = 1_024
 """Limit on the (peer, name) pairs that get a one-time warning about rejected messages."""
+_ANY_NAME: Final = ""
 _WARNING_INTERVAL_S: Final = 60.0
 """Minimum time between repeated warnings about the same subject."""
 _log: Final = logging.getLogger("heliograph.partisan")
@@ -216,7 +217,8 @@ class EventReporter:
         if self._should_warn_once(peer, name):
             _log.warning(
                 "%s: %s is not accepting messages for %r: the inbox is full or closed, or was"
-                " never registered. Messages sent with ack=True stay queued on this node",
+                " never registered. Messages sent with ack=True stay queued on this node. By"
+                " default, an inbox is full at its node's Limits.inbox or Limits.inbox_bytes",
                 self._node,
                 str(peer),
                 str(name),
@@ -244,8 +246,9 @@ class EventReporter:
         if self._should_warn("stall", peer):
             _log.warning(
                 "%s: senders have waited for %s for %.0f s because it is not accepting messages for"
-                " %r. Check that it is running, has registered the name and reads the inbox. Pass"
-                " timeout= to send() to limit the wait",
+                " %r. Check that it is running, has registered the name and reads the inbox. For a"
+                " larger backlog, raise its Limits.inbox or Limits.inbox_bytes. Pass timeout= to"
+                " send() to limit the wait",
                 self._node,
                 peer,
                 seconds,
@@ -353,6 +356,18 @@ class EventReporter:
         """Report dropped messages."""
         metadata = {"peer": peer, "channel": channel, "target": target}
         self._emit(events.MESSAGE_DROPPED, {"count": count}, reason=reason, **metadata)
+
+    def unknown_inbox(self, peer: str | None, name: str) -> None:
+        """Warn about the first message from each peer that is dropped for lack of an inbox."""
+        sender = peer or "another node"
+        if self._should_warn_once(sender, _ANY_NAME):
+            _loss_log.warning(
+                "%s dropped a message from %s, because it has no inbox %r (logged once per peer)."
+                " Correct the name, or register it before joining",
+                self._node,
+                sender,
+                str(name),
+            )
 
     def left_unread(self, name: str, count: int, lost_count: int) -> None:
         """Report the acknowledged messages in an inbox of a node that stops.

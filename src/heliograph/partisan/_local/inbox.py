@@ -18,7 +18,9 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, asynccontextmanager, contextmanager
 from dataclasses import dataclass
+from heapq import heappop, heappush
 from itertools import islice
+from math import inf
 from typing import Any, Final, Literal, NamedTuple, Protocol, Self, TypeAlias
 
 import anyio
@@ -35,6 +37,9 @@ from heliograph.partisan.events import MESSAGE_PROCESS
 _SHORT_BACKLOG: Final = 16
 """`receive` identifies its callers as a backlog runs out. Doing so for every message would add a
 fifth to the CPU time of a burst."""
+_UNCOUNTED_SHARE: Final = 0.05
+"""How far small messages may take an inbox beyond its limit in bytes. They aren't counted, which
+keeps that limit off their hot path."""
 
 Overflow: TypeAlias = Literal["wait", "drop_new", "drop_old"]
 """The overflow policy of an inbox.
@@ -115,10 +120,14 @@ class Inbox:
         "_items",
         "_lock",
         "_make_event",
+        "_max_bytes",
+        "_min_counted_size",
         "_node",
         "_on_close",
         "_on_drop",
         "_receivers",
+        "_sizes",
+        "_unread_bytes",
         "_unretained",
         "_waiters",
         "_withdrawn",
@@ -136,6 +145,7 @@ class Inbox:
         *,
         node: str,
         capacity: int = DEFAULT_CAPACITY,
+        max_bytes: float = inf,
         overflow: Overflow = "wait",
         on_drop: Callable[[str, int], None] | None = None,
         on_close: Callable[[Inbox], None] | None = None,
@@ -158,6 +168,10 @@ class Inbox:
         self._lock = threading.RLock()
         self._arrival_count = 0
         self._held_count = 0  # messages that await their causal predecessors
+        self._max_bytes = max_bytes  # of unread `ack=True` messages; see `Arrival.count_bytes`
+        self._min_counted_size = max_bytes * _UNCOUNTED_SHARE / capacity
+        self._sizes: list[tuple[int, int]] = []  # a heap of their positions and sizes
+        self._unread_bytes = 0  # an upper bound, which `_update_unread_bytes` makes exact
         self._waiters: deque[Event] = deque()
         self._consumers: set[Consumer] = set()  # in a loop over the inbox, or in `processing`
         self._receivers = Receivers()
@@ -262,7 +276,7 @@ class Inbox:
         item = self._items.popleft()
         if self._withdrawn:
             self._remove_withdrawn()
-        if self._capacity_callbacks and len(self._items) < self.capacity:
+        if self._capacity_callbacks and not self._is_full:
             self._notify_capacity()
         return item
 
@@ -341,7 +355,19 @@ class Inbox:
     @property
     def _is_full(self) -> bool:
         """Whether connections should pause reading until there is free capacity."""
-        return len(self._items) >= self.capacity and self.overflow == "wait" and not self.closed
+        if len(self._items) >= self.capacity:
+            return self.overflow == "wait" and not self.closed
+        if self._sizes:
+            self._update_unread_bytes()
+            return self._unread_bytes >= self._max_bytes and not self.closed
+        return False
+
+    def _update_unread_bytes(self) -> None:
+        """Subtract the messages that have been read. Only the node's thread may call this."""
+        removed_count = self._removed_count
+        while self._sizes and self._sizes[0][0] <= removed_count:
+            _, size = heappop(self._sizes)
+            self._unread_bytes -= size
 
     def _drop_one(self) -> bool:
         """Apply the drop policy, and return whether the new message should be enqueued."""
@@ -410,12 +436,14 @@ class Arrival:
             or None while it is held back for its causal predecessors.
         is_retained: Whether its sender is presumed to have a copy for redelivery.
         on_release: Called when the message is no longer held back.
+        held_size: The size that `count_bytes` counts once the message is released.
     """
 
     inbox: Inbox
     position: int | None
     is_retained: bool = True
     on_release: Callable[[], None] | None = None
+    held_size: int = 0
 
     @classmethod
     def enqueue(cls, inbox: Inbox, message: Any) -> Self:
@@ -432,6 +460,18 @@ class Arrival:
     def is_read(self) -> bool:
         """Whether the message was received or dropped."""
         return self.position is not None and self.inbox._removed_count >= self.position
+
+    def count_bytes(self, size: int) -> None:
+        """Count an `ack=True` message toward its inbox's limit in bytes, until it is read."""
+        inbox = self.inbox
+        if size < inbox._min_counted_size:
+            return
+        if self.position is None:
+            self.held_size = size  # counting it now could keep its predecessors out
+            return
+        heappush(inbox._sizes, (self.position, size))
+        inbox._unread_bytes += size
+        inbox._update_unread_bytes()
 
     def withdraw(self, message: object) -> bool:
         """Keep the application from receiving the message. Return False if it already has.
@@ -466,6 +506,7 @@ class Arrival:
         else:
             self.inbox = delivered.inbox
             self.position = delivered.position
+            self.count_bytes(self.held_size)
         if self.on_release is not None:
             self.on_release()
 
@@ -589,7 +630,7 @@ class ThreadedReader:
                 was_full = len(inbox._items) >= inbox.capacity - 1
                 inbox._remove_withdrawn()
         # Checking for capacity callbacks here would miss one that the node is about to add.
-        if was_full and inbox.overflow == "wait":
+        if (was_full and inbox.overflow == "wait") or inbox._unread_bytes >= inbox._max_bytes:
             self._run_in_node_thread(self._resume_senders)
         return item
 

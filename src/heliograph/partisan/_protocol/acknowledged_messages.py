@@ -115,7 +115,7 @@ class _UnreadMessages(Generic[_T]):
 
     These messages would be lost if the peer crashed, so the sender retains them until it gets a
     read receipt, and resends them to the peer's next incarnation. The capacity of the peer's
-    inboxes bounds their number.
+    inboxes bounds their number, and by default their size.
     """
 
     __slots__ = ("_entries", "_numbers")
@@ -535,7 +535,7 @@ class IncomingStream(Generic[_T]):
     last_delivered: int = field(default=0, init=False)
     """Sequence number of the last delivered message, or 0 if there is none."""
     last_size: int = field(default=0, init=False)
-    """Size of the last delivered message on the wire, in bytes."""
+    """Uncompressed size of the last delivered message, in bytes."""
     duplicates: int = field(default=0, init=False)
     """Number of duplicates received."""
     is_per_name: bool = field(init=False)
@@ -565,7 +565,7 @@ class IncomingStream(Generic[_T]):
         Args:
             number: The message number.
             payload: The message.
-            size: Its size on the wire, in bytes.
+            size: Its uncompressed size, in bytes.
         """
         sequence = number - self.base
         last_delivered = self.last_delivered

@@ -163,10 +163,12 @@ class Messaging:
             raise NameTakenError(
                 f"{self.name} has already registered {name!r}; close that inbox first"
             )
+        has_byte_limit = capacity is None and overflow == "wait"
         inbox = Inbox(
             name,
             node=self.name,
             capacity=self.limits.inbox if capacity is None else capacity,
+            max_bytes=self.limits.inbox_bytes if has_byte_limit else inf,
             overflow=overflow,
             on_drop=self.reporter.inbox_full,
             on_close=self._unregister,
@@ -244,6 +246,9 @@ class Messaging:
         else:
             name = "no process" if receiver is None else receiver.id
             self.reporter.dropped("unknown_name", peer=peer, target=name[:_MAX_NAME_LENGTH])
+            # Erlang nodes address services of their own, which this node doesn't need.
+            if receiver and receiver.kind == "name" and not name.startswith("partisan_"):
+                self.reporter.unknown_inbox(peer, name[:_MAX_NAME_LENGTH])
         return None
 
     # -- Requests ---------------------------------------------------------------------------------
@@ -333,7 +338,8 @@ class Messaging:
         to = request._reply_to
         message = tag, value
         if to.node == self.name:
-            self.deliver(self.name, to.target.term(), copy_checked(message, self.limits.frame))
+            copy, _ = copy_checked(message, self.limits.frame)
+            self.deliver(self.name, to.target.term(), copy)
             return True
         routes = self.runtime.routes
         route = routes.find(to.node, None)

@@ -258,10 +258,11 @@ class Sender:
         """Deliver a message locally. It is encoded and decoded, as if a peer had sent it."""
         messaging = self._messaging
         messaging.running()
-        to, message = copy_checked((to, message), self._max_frame)  # type: ignore[misc] # a pair
+        (to, message), size = copy_checked((to, message), self._max_frame)  # type: ignore[misc] # a pair
         arrival = messaging.deliver(self._name, to, message)
         if ack and arrival is not None:
             arrival.mark_unretained()
+            arrival.count_bytes(size)
 
     # -- Messages to peers ------------------------------------------------------------------------
 

@@ -30,6 +30,7 @@ _MESSAGE_LIMITS: Final = Limits(elements=DEFAULT_LIMITS.elements - _MAX_ENVELOPE
 messages other than binaries need their elements counted."""
 _SAMPLE_NUMBER: Final = 0xB7 << 120
 """An arbitrary message number of the right length."""
+_COMPRESSED_TAG: Final = ord("P")
 
 
 def build_frame(*payload: bytes | memoryview) -> bytes:
@@ -53,13 +54,16 @@ def encode_checked(message: Term, max_frame: int) -> bytes:
     return encoded
 
 
-def copy_checked(message: Term, max_frame: int) -> Term:
-    """Return a message to the local node as a peer would receive it, or raise `EncodeError`."""
+def copy_checked(message: Term, max_frame: int) -> tuple[Term, int]:
+    """Return a message to the local node as a peer would receive it, and its encoded size.
+
+    Raises `EncodeError` if a peer couldn't receive it.
+    """
     output = bytearray()
     write_term(message, output, _message_options(max_frame))
     if len(output) > max_frame:
         raise _too_large(len(output), max_frame)
-    return require_decodable(b"\x83" + output)
+    return require_decodable(b"\x83" + output), len(output)
 
 
 def reject_envelope(message: Term) -> None:
@@ -106,6 +110,13 @@ def compress_payload(payload: bytes, level: int) -> bytes:
     if len(packed) + 5 < len(payload) - 1:
         return b"\x83P" + _u32(len(payload) - 1) + packed
     return payload
+
+
+def inflated_size(data: bytes, start: int, end: int) -> int:
+    """Return the size that the valid payload `data[start:end]` has without compression."""
+    if data[start + 1] == _COMPRESSED_TAG:
+        return 1 + int.from_bytes(data[start + 2 : start + 6])
+    return end - start
 
 
 _FORWARD_PREFIX: Final = b"\x83h\x03w\x0fforward_message"

@@ -88,13 +88,13 @@ class PausedLinks:
 
     def _warn(self, link: Link, inbox: Inbox, duration: int) -> None:
         _log.warning(
-            "%s: inbox %r is full (%d messages, capacity %d), and has blocked all traffic from %s"
-            " on channel %r for %.0f s. Read or close the inbox, give its traffic a dedicated"
+            "%s: inbox %r is full (%d messages, %s), and has blocked all traffic from %s on"
+            " channel %r for %.0f s. Read or close the inbox, give its traffic a dedicated"
             " channel, or pass overflow='drop_old'",
             self._node,
             str(inbox.name),
             len(inbox),
-            inbox.capacity,
+            f"capacity {inbox.capacity}" if len(inbox) >= inbox.capacity else "Limits.inbox_bytes",
             link.peer or link.peer_addr,
             link.channel,
             duration / _SECOND_NS,

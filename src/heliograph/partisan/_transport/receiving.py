@@ -20,7 +20,7 @@ from heliograph.partisan._protocol.effects import Effect
 from heliograph.partisan._protocol.heliograph_marks import is_heliograph
 from heliograph.partisan._transport.connection_manager import ConnectionManager
 from heliograph.partisan._transport.connection_table import ConnectionTable
-from heliograph.partisan._transport.framing import build_frame, registered_name
+from heliograph.partisan._transport.framing import build_frame, inflated_size, registered_name
 from heliograph.partisan._transport.link import Link
 from heliograph.partisan._transport.membership_frames import FRAMES, membership
 from heliograph.partisan._transport.node_setup import Services, Setup
@@ -238,7 +238,7 @@ class Receiver:
         ):
             self._deliver(link, message.to, message.message)
         elif type(message) is AckedForward:
-            self._handle_acked(link, message, end - start)
+            self._handle_acked(link, message, inflated_size(data, start, end))
         elif type(message) is Ack:
             self._handle_ack(link, message)
         else:
@@ -287,7 +287,7 @@ class Receiver:
             return  # the sender retransmits it, by which time it has been admitted
         number = _sole_counter(message.clock, message.source)
         if number is None or self._emulate_erlang or not is_heliograph(number):
-            self._handle_acked_from_erlang(link, message)
+            self._handle_acked_from_erlang(link, message, size)
             return
         self._acks_pending = True
         channel = Atom(link.channel or "undefined")
@@ -296,13 +296,14 @@ class Receiver:
             return
         self._deliver_in_order(link, stream, number, (message.to, message.message), size)
 
-    def _handle_acked_from_erlang(self, link: Link, message: AckedForward) -> None:
+    def _handle_acked_from_erlang(self, link: Link, message: AckedForward, size: int) -> None:
         name = registered_name(message.to)
         if name is not None and name not in self._inboxes:
             return  # without an acknowledgment, the sender retransmits it
         if not self._erlang_acks.is_duplicate(message, link.channel):
             if arrival := self._deliver_other(link.peer, message.to, message.message):
                 arrival.mark_unretained()
+                arrival.count_bytes(size)
                 if arrival.inbox._is_full:
                     link.hold_for(arrival.inbox)
             self._erlang_acks.send(message, link.channel)
@@ -349,8 +350,10 @@ class Receiver:
         self._acks_due[stream] = None
         self._acks_pending = True
         self.receipts.add(stream, arrival)
-        if stream.is_per_name and not stream.withheld and arrival is not None:
-            self._withhold_acks(stream, arrival)
+        if arrival is not None:
+            arrival.count_bytes(stream.last_size)
+            if stream.is_per_name and not stream.withheld:
+                self._withhold_acks(stream, arrival)
 
     def _handle_ack(self, link: Link, message: Ack) -> None:
         number = _sole_counter(message.clock, self._core.name)
