@@ -15,6 +15,7 @@ from heliograph._core import declared_catalogs
 from heliograph.metrics import Aggregate
 from heliograph.metrics._series import event_functions
 from tests.metrics.support import FakeWorker
+from tests.support.interruptions import interrupt_at
 from tests.support.mill import import_mill, render_mill
 from tests.support.processes import run_python
 
@@ -54,24 +55,6 @@ def collect(aggregate, temporality="delta"):
     return counts
 
 
-def interrupt_at(position, action, interruption, kind="line"):
-    """Run `interruption` at one line or call of `action`, and return whether it has that many."""
-    steps = itertools.count()
-
-    def trace(_frame, event, _):
-        if event == kind and next(steps) == position:
-            interruption()
-        return trace
-
-    previous = sys.gettrace()
-    sys.settrace(trace)
-    try:
-        action()
-    finally:
-        sys.settrace(previous)
-    return next(steps) > position
-
-
 @pytest.mark.parametrize("tags", TAG_SETS)
 @pytest.mark.parametrize("is_call", [True, False], ids=["call", "execute"])
 def test_collection_at_any_line_of_an_update_loses_nothing(mill, tags, is_call):
@@ -104,6 +87,25 @@ def test_event_at_any_line_of_a_delta_collection_is_counted_once(mill, tags):
             if not interrupt_at(position, collection, lambda: grind(mill)):
                 break
         counts.update(collect(aggregate))
+
+    assert counts == {"runs": 2 * position + 1, "weights": 2 * position + 1}
+
+
+@pytest.mark.medium
+def test_event_at_any_line_of_a_collection_with_mixed_temporalities_is_counted_once(mill):
+    counts = Counter()
+
+    def collection():
+        latest = collect(aggregate, {"histogram": "delta"})
+        counts["weights"] += latest["weights"]
+        counts["runs"] = latest["runs"]
+
+    with Aggregate(define_metrics(mill)) as aggregate:
+        for position in itertools.count():
+            grind(mill)
+            if not interrupt_at(position, collection, lambda: grind(mill)):
+                break
+        collection()
 
     assert counts == {"runs": 2 * position + 1, "weights": 2 * position + 1}
 

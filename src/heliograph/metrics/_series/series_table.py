@@ -320,7 +320,10 @@ class Table:
     # -- Removing series --------------------------------------------------------------------------
 
     def end(self, aggregator: Aggregator, metadata: Mapping[str, Any]) -> None:
-        """Remove the series of a last value whose tags match the metadata. Never raises."""
+        """Remove the series of a last value whose tags match the metadata. Never raises.
+
+        The overflow series ends too, because its value may be that of a matching series.
+        """
         tags, values = self._read_selection(aggregator, metadata)
         if not tags:
             return
@@ -330,19 +333,26 @@ class Table:
                 stored = mirror.list_series(aggregator.definition)
                 required = tags_of(tags, values).items()
                 self._add_rows([series for series in stored if required <= series.items()])
+                if any(OVERFLOW in series for series in stored):
+                    self._adopt_rows()
+                    self.overflow = self.overflow or self._create_row({OVERFLOW: True})
             keys = self._select_keys(tags, values)
-            self._note_measured(aggregator, (self.rows[key] for key in keys))
-            forward_end = aggregator.prepare_end(self.rows[key] for key in keys)
+            rows = [self.rows[key] for key in keys]
+            if self.overflow is not None:
+                rows.append(self.overflow)
+            self._note_measured(aggregator, rows)
+            forward_end = aggregator.prepare_end(rows)
             with self.known.withdraw(keys):
-                for key in keys:
-                    if mirror is None:
+                if mirror is None:
+                    for key in keys:
                         self._end_series(key, aggregator)
-                        continue
+                    self._end_overflow(aggregator)
+                else:
                     # A worker can only write to its own slot, so it stores a tombstone there: NaN
                     # with the current time, which supersedes the earlier values of all workers.
-                    row = self.rows[key]
-                    row.numbers[aggregator.own] = aggregator.blank()
-                    aggregator.write(row.cells, [nan, spans.wall_clock()])
+                    for row in rows:
+                        row.numbers[aggregator.own] = aggregator.blank()
+                        aggregator.write(row.cells, [nan, spans.wall_clock()])
         self._forward_end(aggregator, forward_end)
 
     def expire(self, aggregator: Aggregator, metadata: Mapping[str, Any]) -> tuple[Point, ...]:
@@ -422,6 +432,8 @@ class Table:
             key, _, _ = self.resolve_tags("", attributes)
             if key in self.rows:
                 self._end_series(key, aggregator)
+            else:
+                self._end_overflow(aggregator)
 
     def end_all(self, aggregator: Aggregator) -> None:
         """Remove all series of a last value."""
@@ -429,9 +441,12 @@ class Table:
             forward_end = aggregator.prepare_end(self._all_rows())
             for key in [*self.rows]:
                 self._end_series(key, aggregator)
-            if self.overflow is not None:
-                self._reset(self.overflow, aggregator)
+            self._end_overflow(aggregator)
         self._forward_end(aggregator, forward_end)
+
+    def _end_overflow(self, aggregator: Aggregator) -> None:
+        if self.overflow is not None:
+            self._reset(self.overflow, aggregator)
 
     def _end_series(self, key: tuple[Any, ...], aggregator: Aggregator) -> None:
         row = self.rows[key]
@@ -628,12 +643,16 @@ class Table:
         """
         if not looking and all(aggregator.forwards_values for aggregator in self.aggregators):
             return [() for _ in self.aggregators]  # avoids copying a gateway's thousands of rows
+        # The export gives a zero to each total that starts after its previous collection. The rows
+        # that it collects must therefore start by `time`, and a peek must not backdate newer ones.
         with self.lock:
-            for row in self._all_rows():
-                row.start = valid_start_time(row.start, time)
+            rows = self._all_rows()
+            latest = max(time, spans.now()[1]) if looking else time
+            for row in rows:
+                row.start = valid_start_time(row.start, latest)
                 if row.late_starts:
                     row.late_starts = {
-                        place: valid_start_time(start, time)
+                        place: valid_start_time(start, latest)
                         for place, start in row.late_starts.items()
                     }
         since = None
@@ -650,9 +669,9 @@ class Table:
                     self.past.add(rows, collected)
         elif (past := self.past) is not None:
             with self.lock:  # otherwise, a concurrent delta collection would be counted twice
-                rows = past.totals(self._snapshot_rows(time, looking=looking))
+                rows = past.totals(self._snapshot_rows(self._all_rows(), latest, looking=looking))
         else:
-            rows = self._snapshot_rows(time, looking=looking)
+            rows = self._snapshot_rows(rows, latest, looking=looking)
         collected_points = []
         for aggregator, delta in zip(self.aggregators, deltas, strict=True):
             points: tuple[Point, ...] = ()
@@ -721,12 +740,11 @@ class Table:
             rows = [*self.rows.values()]
             return rows if self.overflow is None else [*rows, self.overflow]
 
-    def _snapshot_rows(self, time: int, *, looking: bool) -> list[Row]:
-        """Return snapshots of all rows, releasing the lock between chunks.
+    def _snapshot_rows(self, rows: Sequence[Row], time: int, *, looking: bool) -> list[Row]:
+        """Return snapshots of rows, releasing the lock between chunks.
 
         A total that is still empty starts after `time`, so that the export gives it a zero.
         """
-        rows = self._all_rows()
         totals = [
             aggregator
             for aggregator in self.aggregators
@@ -740,41 +758,44 @@ class Table:
                     snapshots.append(snapshot)
                     for total in totals:
                         if not total.has_observations(snapshot.numbers[total.own]):
-                            row.late_starts = {**(row.late_starts or {}), total.place: time + 1}
+                            starts = row.late_starts or {}
+                            late_start = max(time + 1, starts.get(total.place, 0))
+                            row.late_starts = {**starts, total.place: late_start}
                     if not looking:
                         row.reset_exemplars()
         return snapshots
 
     def _take_rows(self, delta_aggregators: Sequence[Aggregator]) -> list[Row]:
-        """Return all rows, and replace them with ones that retain only the cumulative values.
+        """Return the values of all rows, and only retain the cumulative ones.
 
         A signal handler or a finalizer may add a row meanwhile, which the next collection gets.
         """
-        has_cumulative = len(delta_aggregators) < len(self.aggregators)
-        taken = self.rows.copy()
-        rows = [*taken.values()]
-        for key, row in taken.items():
-            if has_cumulative:
-                self.rows[key] = self._carry_over(row, delta_aggregators)
-            else:
+        if len(delta_aggregators) < len(self.aggregators):
+            rows = [_take_deltas(row, delta_aggregators) for row in self._all_rows()]
+        else:
+            taken = self.rows.copy()
+            rows = [*taken.values()]
+            for key in taken:
                 self.rows.pop(key, None)
-        if not has_cumulative:
             self._keys.clear()
-        if (overflow := self.overflow) is not None:
-            rows.append(overflow)
-            self.overflow = (
-                self._carry_over(overflow, delta_aggregators) if has_cumulative else None
-            )
+            if (overflow := self.overflow) is not None:
+                rows.append(overflow)
+                self.overflow = None
         for aggregator in delta_aggregators:
             self._note_measured(aggregator, rows)
         return rows
 
-    def _carry_over(self, row: Row, delta_aggregators: Sequence[Aggregator]) -> Row:
-        continued = row.copy()
-        continued.reset_exemplars()
-        for aggregator in delta_aggregators:
-            continued.numbers[aggregator.own] = aggregator.blank()
-        return continued
+
+def _take_deltas(row: Row, delta_aggregators: Sequence[Aggregator]) -> Row:
+    """Return a snapshot of a row, and reset its deltas."""
+    snapshot = row.copy()
+    row.reset_exemplars()
+    for aggregator in delta_aggregators:
+        own = aggregator.own
+        blank = aggregator.blank()
+        # This line has no call, so no signal handler can record a value in the middle of it.
+        snapshot.numbers[own], row.numbers[own] = row.numbers[own], blank
+    return snapshot
 
 
 def _describe_largest_label(rows: Sequence[Row]) -> str:

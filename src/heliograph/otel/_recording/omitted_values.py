@@ -30,7 +30,10 @@ _MAX_SECRET_NAME_LENGTH: Final = 256
 _METRIC_PROBLEMS: Final[Mapping[str, str]] = {
     "not_a_number": "not a number",
     "not_finite": "not a finite number",
-    "negative": "negative, but the metric can only grow (for a sum, set 'monotonic: false')",
+    "negative": (
+        "negative, but the metric can only grow (for a sum, set 'monotonic: false'; for a "
+        "histogram, add a negative bucket boundary)"
+    ),
     "unfit_tag": "a tag is not a string or a number",
 }
 
