@@ -14,10 +14,14 @@ from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.trace import use_span
+from starlette.applications import Starlette
+from starlette.responses import RedirectResponse, Response
+from starlette.routing import Mount, Route
 
 from heliograph import web
 from heliograph.metrics import Aggregate
 from heliograph.otel._auto_instrumentation.shared_instruments import Meters
+from tests.web.asgi_client import call_asgi, http_scope
 
 
 async def respond(_scope: Any, _receive: Any, send: Any) -> None:
@@ -100,3 +104,18 @@ def test_uninstrumented_page_does_not_revert_an_earlier_request() -> None:
     values = {each.name: each.points for each in aggregate.collect()}
     assert [each.value for each in values["http.server.active_requests"]] == [0]
     assert [each.count for each in values["http.server.duration"]] == [2]
+
+
+@pytest.mark.parametrize(("path", "count"), [("/metrics", 0), ("/orders", 1)])
+def test_only_the_redirect_to_a_mounted_page_is_excluded(monkeypatch, path, count) -> None:
+    monkeypatch.setattr(RedirectResponse, "__call__", Response.__call__)  # restores it afterward
+    aggregate = Aggregate([])
+    meters = Meters(Resource({}))
+    meters.instruments.share(aggregate)
+    routes = [Mount("/metrics", web.asgi()), Route("/orders/", Response())]
+    app = OpenTelemetryMiddleware(Starlette(routes=routes), meter_provider=meters)
+
+    status, _, _ = call_asgi(app, http_scope(path))
+
+    assert status == 307
+    assert sum(metric.name.endswith("duration") for metric in aggregate.collect()) == count

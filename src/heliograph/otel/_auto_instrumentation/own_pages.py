@@ -8,10 +8,14 @@ in a context variable, and reverted if one of our pages handles the request.
 
 from __future__ import annotations
 
+import sys
 from contextvars import ContextVar
+from functools import wraps
 from typing import TYPE_CHECKING, Any, Final
 
 from opentelemetry.trace import get_current_span
+
+from heliograph.otel._process.hooks import guarded, hook
 
 if TYPE_CHECKING:
     from heliograph.metrics._series.values_without_events import Record
@@ -59,6 +63,33 @@ def exclude_current_request() -> None:
     if request is not None and not request.is_excluded and not request.has_ended:
         request.is_excluded = True
         request.count(-1, request.attributes)
+
+
+@hook("request_boundaries")
+def exclude_mount_redirects() -> None:
+    """Also exclude the redirect to `/metrics/` with which Starlette precedes a mount's scrape."""
+    response: Any = getattr(sys.modules.get("starlette.responses"), "RedirectResponse", None)
+    if response is None or hasattr(response.__call__, "__wrapped__"):
+        return
+    respond = response.__call__
+
+    @wraps(respond)
+    async def exclude_and_respond(self: Any, scope: Any, receive: Any, send: Any) -> None:
+        with guarded("Excluding redirects to heliograph's pages"):
+            if _is_own_mount_path(scope):
+                exclude_current_request()
+        await respond(self, scope, receive, send)
+
+    response.__call__ = exclude_and_respond
+
+
+def _is_own_mount_path(scope: Any) -> bool:
+    path = scope.get("path", "").removeprefix(scope.get("root_path", ""))
+    return any(
+        getattr(route, "path", None) == path
+        and type(getattr(route, "app", None)).__module__.startswith("heliograph.")
+        for route in getattr(scope.get("app"), "routes", ())
+    )
 
 
 def without_own_pages(metric: str, record: Record) -> Record:

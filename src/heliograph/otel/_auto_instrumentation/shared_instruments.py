@@ -56,6 +56,7 @@ from heliograph.otel._auto_instrumentation.duplicate_exporters import is_duplica
 from heliograph.otel._auto_instrumentation.gevent_safe_provider import make_gevent_safe
 from heliograph.otel._auto_instrumentation.own_pages import (
     HTTP_SERVER_METRIC_PREFIX,
+    exclude_mount_redirects,
     without_own_pages,
 )
 from heliograph.otel._auto_instrumentation.request_outcomes import without_disconnect_errors
@@ -405,6 +406,7 @@ class SharedInstruments:
             sdk = _sdk_method(instrument)
             record = _record_to_both(record, sdk) if self._forwards_to_sdk else record
             if definition.name.startswith(HTTP_SERVER_METRIC_PREFIX):
+                exclude_mount_redirects()
                 record = without_own_pages(definition.name, _without_host_labels(record))
                 if definition.scope.name == "opentelemetry.instrumentation.django":
                     record = _without_raw_target(record)
