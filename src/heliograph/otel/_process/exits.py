@@ -27,6 +27,7 @@ from multiprocessing import util as multiprocessing_util
 from typing import Final, NoReturn
 
 from heliograph._util.at_exit import final_callbacks
+from heliograph.otel._process.data_loaders import FINALIZER_PRIORITY, stop_persistent_workers
 from heliograph.otel._process.forks import PROCESS_INITIALIZED, register_after_fork
 from heliograph.otel._process.gevent_support import is_patched_late
 from heliograph.otel._process.hooks import hook, is_enabled, process_hooks
@@ -86,12 +87,14 @@ class ExitHooks:
         self._deadline = deadline
         self._is_installed = False
         self._flushes_at_exit = False
+        self._exit_timeout = 0.0
 
     def install(self) -> None:
         """Install the enabled hooks that are missing.
 
         The application may have imported a server or replaced a signal handler since the last call.
         """
+        self._exit_timeout = self._deadline()() - time.monotonic()
         if not shutdown_functions:
             self._register_callbacks()
         if not self._is_installed:
@@ -123,6 +126,19 @@ class ExitHooks:
         final_callbacks.append(self._after_other_exit_handlers)
         multiprocessing_util.register_after_fork(self, ExitHooks._prepare_pool_worker)
         register_after_fork(self._restart_in_child)
+        self._register_finalizer()
+        # A child of `multiprocessing` starts without finalizers.
+        multiprocessing_util.register_after_fork(self, ExitHooks._register_finalizer)
+
+    def _register_finalizer(self) -> None:
+        multiprocessing_util.Finalize(
+            None, self._stop_data_loaders, exitpriority=FINALIZER_PRIORITY
+        )
+
+    def _stop_data_loaders(self) -> None:
+        # The bridges may have shut down by now, but those in the workers haven't.
+        if is_enabled("atexit"):
+            stop_persistent_workers(time.monotonic() + self._exit_timeout)
 
     def _after_other_exit_handlers(self) -> None:
         if self._flushes_at_exit:

@@ -12,7 +12,8 @@ Hooks:
         `ASGIWorker.init_signals`), `Worker.load_wsgi`, `ASGIWorker.load_wsgi` and
         `GeventWorker.patch`. In a pool's worker, takes the wakeup descriptor and starts a thread.
         If disabled, a signal that terminates the process loses pending data.
-    atexit: Registers the `atexit` handler for the final flush.
+    atexit: Registers the `atexit` handler for the final flush. Asks the persistent workers of
+        PyTorch's data loaders to finish before `multiprocessing` terminates them at exit.
     os_exit: Wraps `os._exit`. It flushes in children of `multiprocessing`, and in processes that
         have imported Airflow's task supervisor, Celery's pool, RQ's worker or PySpark's worker.
     spawn: Makes `spawn` and `forkserver` children call `configure` when they start.
@@ -34,9 +35,9 @@ Hooks:
         that modules have already imported, and warns about earlier Kafka clients and taskiq
         brokers.
     request_boundaries: Wraps the ASGI and Django instrumentations' middleware, Django's
-        `ASGIHandler.__call__`, and streamed bodies. Connects to Flask's and Django's signals, and
-        reorders the Flask instrumentation's hooks. If disabled, request spans can be missing, end
-        early, or join an earlier request.
+        `ASGIHandler.__call__`, Starlette's `RedirectResponse.__call__`, and streamed bodies.
+        Connects to Flask's and Django's signals, and reorders the Flask instrumentation's hooks. If
+        disabled, request spans can be missing, end early, or join an earlier request.
     prometheus_client: Patches prometheus_client's registry and the classes of its metrics. Adds a
         `sys.meta_path` finder until it is imported, and a fork hook that runs in the child.
     none: These changes belong to no hook. `configure` starts the daemon threads `heliograph-otel-*`
