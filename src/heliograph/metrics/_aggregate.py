@@ -45,6 +45,7 @@ from heliograph.metrics._series.event_functions import source_of, supports_fast_
 from heliograph.metrics._series.event_handlers import chain, create_handler
 from heliograph.metrics._series.event_shortcuts import ShortcutFactory
 from heliograph.metrics._series.forwarded_values import Record, SinkFactory
+from heliograph.metrics._series.inheritance import find_inherited
 from heliograph.metrics._series.remote_counts import Feed, with_exemplars
 from heliograph.metrics._series.series_table import NumberRead, Table, signature_of
 from heliograph.metrics._series.values_without_events import Record as Recorder
@@ -69,6 +70,7 @@ _PREFERENCES: Final[Mapping[Temporality, Mapping[OtelInstrument, Temporality]]] 
 _aggregate_ids: Final = count(1)
 _SDK_SCOPE: Final = "opentelemetry-sdk"
 """The scope of the SDK's self-monitoring, which every child process records."""
+_INSTRUMENTATION_SCOPE_PREFIX: Final = "opentelemetry.instrumentation."
 _SELF_MONITORING_SCOPE: Final = "heliograph"
 # One entry per metric and `expired_by` event between two exports. The oldest are discarded.
 _MAX_FINAL_TOTALS: Final = 10_000
@@ -122,6 +124,7 @@ class Aggregate:
         readings: SinkFactory | None = None,
         restart_in_child: bool = True,
         workers: Workers | None = None,
+        continues: Sequence[Aggregate] = (),
     ) -> None:
         """Create the aggregate. It records nothing until `attach` is called.
 
@@ -140,6 +143,8 @@ class Aggregate:
             restart_in_child: Whether a forked child starts from zero.
             workers: Enables multiprocess metrics, so that `collect` returns the totals of all the
                 service's processes.
+            continues: The aggregates that this one replaces. It shares the series of each metric
+                that it defines in the same way, even if that metric is added later.
         """
         self.definitions = tuple(definitions)
         self._telemetry = heliograph.default() if telemetry is None else telemetry
@@ -149,11 +154,13 @@ class Aggregate:
         self._forwarded: set[tuple[str, str]] = set()
         self._readings = readings
         self._id = next(_aggregate_ids)
-        self.children: ChildProcesses = ChildProcesses()
+        self.children: ChildProcesses = ChildProcesses(*[old.children for old in continues])
         """Detects child processes that record the application's metrics without sharing them.
 
         :meta private:
         """
+        self._previous_tables = [old._tables for old in continues]
+        self._inherited: set[Definition] = set()
         self._has_pushed_own_totals = False
         self._first_timestamp = 0
         self._latest_timestamp = 0
@@ -183,12 +190,11 @@ class Aggregate:
     def _add_definitions(self, definitions: Sequence[Definition]) -> Mapping[str, Handler]:
         """Create the tables for new metrics, and return the handlers of their events."""
         identities = _validate(definitions, self._identities)
-        tables = self._create_tables(definitions)
-        locations = {
-            aggregator.definition: (table, aggregator)
-            for table in tables
-            for aggregator in table.aggregators
-        }
+        locations = self._inherit_tables(definitions)
+        for table in self._create_tables([new for new in definitions if new not in locations]):
+            for aggregator in table.aggregators:
+                locations[aggregator.definition] = table, aggregator
+        tables = list(dict.fromkeys(table for table, _ in locations.values()))
         if self._readings is not None:
             self._forwarded.update(
                 (definition.scope.name, definition.name)
@@ -205,14 +211,36 @@ class Aggregate:
             if definition.tagging is None:
                 attributes = [OVERFLOW, WORKER, WORKER_SLOT, *(tag.attribute for tag in table.tags)]
                 self._tags[definition.scope.name, definition.name] = frozenset(attributes)
-        handlers = {}
-        for event, event_tables in _by_event(tables).items():
-            handler = handlers[event] = create_handler(event, event_tables)
-            self._specializers[handler] = ShortcutFactory(event, event_tables)
+        handlers = {
+            event: self._create_handler(event, event_tables)
+            for event, event_tables in _by_event(tables).items()
+        }
         for event, removals in _removals_by_event(locations).items():
             remove = partial(self._remove_series, removals)
             handlers[event] = chain(remove, handlers[event]) if event in handlers else remove
         return handlers
+
+    def _inherit_tables(
+        self, definitions: Sequence[Definition]
+    ) -> dict[Definition, tuple[Table, Aggregator]]:
+        """Return the places of the metrics that continue in a replaced aggregate's tables."""
+        if not self._previous_tables:
+            return {}
+        candidates = [table for tables in self._previous_tables for table in tables]
+        locations = dict(find_inherited(candidates, definitions))
+        for table, aggregator in locations.values():
+            table.skip = self._skip
+            self._inherited.add(aggregator.definition)
+        return locations
+
+    def _create_handler(self, event: str, tables: Sequence[Table]) -> Handler:
+        """Create an event's handler, with a function for each lock, since some may be inherited."""
+        if others := [table for table in tables if table.lock is not tables[0].lock]:
+            first = [table for table in tables if table not in others]
+            return chain(create_handler(event, first), self._create_handler(event, others))
+        handler = create_handler(event, tables)
+        self._specializers[handler] = ShortcutFactory(event, tables)
+        return handler
 
     def _remove_series(
         self,
@@ -287,6 +315,7 @@ class Aggregate:
         """Stop recording, but retain the aggregated values. Calling this again has no effect."""
         with _registry_lock:
             self._is_started = False
+            self._previous_tables = []  # or each replacement would keep all earlier ones alive
             while self._attached:
                 _, handler_id = self._attached.popitem()
                 try:
@@ -344,9 +373,14 @@ class Aggregate:
         """
         with _registry_lock:
             identities = _validate([definition], self._identities)
-            table = Table([definition], RLock(), self._skip, self._exemplar, {}, None, self.workers)
+            table, _ = self._inherit_tables([definition]).get(definition, (None, None))
+            table = table or Table(
+                [definition], RLock(), self._skip, self._exemplar, {}, None, self.workers
+            )
             record = recorder(table)
-            if definition.scope.name != _SDK_SCOPE:
+            if definition.scope.name.startswith(_INSTRUMENTATION_SCOPE_PREFIX):
+                table.on_unshared_row = self.children.notify_of_instrumentation
+            elif definition.scope.name != _SDK_SCOPE:
                 table.on_unshared_row = self.children.notify_ancestors
             if definition.removed_tags:
                 self._removed_tags[definition.scope.name, definition.name] = definition.removed_tags
@@ -475,6 +509,13 @@ class Aggregate:
         is_counted = (metric.scope.name, metric.name) in self._counted_from_zero
         return is_counted and not self.is_fed(metric)
 
+    def is_inherited(self, metric: MetricPoints) -> bool:
+        """Return whether a metric continues the series of a replaced aggregate.
+
+        :meta private:
+        """
+        return metric.definition in self._inherited
+
     @property
     def outlives(self) -> bool:
         """Whether the values survive this process, even if it is killed."""
@@ -541,7 +582,7 @@ class Aggregate:
         stream: ExportStream | None = None,
     ) -> Scrape:
         for table in (*self._tables, *self._remote_tables.values()):
-            table.warn_of_overflow()
+            table.warn_of_overflow()  # its lock also waits for a row that started before `time`
         self.warn_of_skipped_events()
         withheld: Container[tuple[str, str]] | None = ()
         if self.workers is not None:
@@ -577,7 +618,7 @@ class Aggregate:
         self, preferred: Mapping[OtelInstrument, Temporality], time: int, *, looking: bool
     ) -> list[MetricPoints]:
         """Return this process's metrics that have points, in the order of their definitions."""
-        metrics: dict[Definition, MetricPoints] = {}
+        metrics: dict[Aggregator, MetricPoints] = {}
         for table in self._tables:
             # Most tables stay empty. With deltas, even those have to start their next interval.
             if not (preferred or table.rows or table.overflow or table.past):
@@ -588,14 +629,13 @@ class Aggregate:
             ]
             deltas = [temporality == "delta" for temporality in temporalities]
             collected = table.collect(deltas, time, looking=looking)
-            for definition, temporality, points in zip(
-                definitions, temporalities, collected, strict=True
+            for aggregator, temporality, points in zip(
+                table.aggregators, temporalities, collected, strict=True
             ):
                 if points:
-                    metrics[definition] = MetricPoints(definition, temporality, points)
-        return [
-            metrics[definition] for definition in self._all_definitions() if definition in metrics
-        ]
+                    metrics[aggregator] = MetricPoints(aggregator.definition, temporality, points)
+        in_order = [self._locations[definition][1] for definition in self._all_definitions()]
+        return [metrics[aggregator] for aggregator in in_order if aggregator in metrics]
 
     def _drop_stale_tags(self, metric: MetricPoints) -> MetricPoints:
         """Drop series in which workers of an earlier version used a tag that has been removed.
@@ -701,6 +741,7 @@ class Aggregate:
     def clear(self) -> None:
         """Discard all series and start from zero."""
         self._final_totals.clear()
+        self._previous_tables = []
         for table in (*self._tables, *self._remote_tables.values()):
             table.clear()
 

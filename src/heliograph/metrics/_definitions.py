@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, fields
 from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
@@ -141,3 +141,8 @@ class Definition:
 
         # prometheus_client's methods. `__getattr__` would slow down every other attribute.
         labels = inc = dec = set = observe = property(_explain_recording)
+
+
+def values_of(definition: Definition) -> list[object]:
+    """Return a definition's fields. Definitions themselves compare by identity."""
+    return [getattr(definition, member.name) for member in fields(definition)]

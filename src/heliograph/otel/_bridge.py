@@ -306,7 +306,7 @@ class Bridge:
             self._abort()  # before the commit, so that no event reaches this bridge
             raise
         finally:
-            wait_until_unused(router.commit_swap())
+            has_late_events = not wait_until_unused(router.commit_swap())
         self._parts.give_up_unexported_spans(self.catalog)
         # The application's providers are flushed first, because this bridge may take them over. A
         # pipeline comes last, because it exports for other libraries until they are reconnected.
@@ -319,6 +319,7 @@ class Bridge:
             for bridge in stopped:
                 if bridge not in with_providers:
                     bridge._hand_over(self._backend)
+            self._backend.finish_takeover(has_late_events=has_late_events)
 
     def _hand_over(self, successor: Backend) -> None:
         """Make the final export of a replaced bridge, and leave the rest to its successor."""
@@ -441,6 +442,11 @@ class Bridge:
             parts.aggregate.detach()
 
     # -- Queries for `lifecycle`, the exit hooks and `/metrics` -----------------------------------
+
+    @property
+    def backend(self) -> Backend:
+        """The backend that exports the bridge's data."""
+        return self._backend
 
     @property
     def uses_others(self) -> bool:

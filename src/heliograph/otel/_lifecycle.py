@@ -238,7 +238,10 @@ def _apply_pipeline(setup: PipelineSetup, plan: _Plan) -> Bridge:
         from heliograph.otel._backends.pipeline_backend import PipelineBackend
 
         backend = PipelineBackend(
-            identity.catalog, _separate_directories(setup, plan.replaced), options
+            identity.catalog,
+            _separate_directories(setup, plan.replaced),
+            options,
+            [previous.backend for previous in plan.replaced],
         )
         if settings.propagators and options.propagate:
             set_global_propagators(settings.propagators)

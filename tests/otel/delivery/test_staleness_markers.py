@@ -216,3 +216,31 @@ def test_each_aggregated_marker_is_encoded_as_a_separate_metric(telemetry):
     request = ExportMetricsServiceRequest.FromString(encoded)
     entries = request.resource_metrics[0].scope_metrics[0].metrics
     assert [[point.flags for point in entry.gauge.data_points] for entry in entries] == [[1]] * 3
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize(
+    ("options", "is_ended"),
+    [
+        ({"metric_interval": 0.02}, True),
+        ({"metric_interval": 0.02, "resource_attributes": {"service.instance.id": "a"}}, False),
+        ({}, False),
+    ],
+    ids=["service", "stable ID", "short job"],
+)
+def test_exit_only_ends_an_up_down_counter_that_a_restart_would_double(
+    start_export, receiver, telemetry, options, is_ended
+):
+    sessions = metrics.sum("sessions", event="user.changed", measurement="count", monotonic=False)
+    bridge = start_export(receiver, CATALOG, metrics=[sessions], signals=["metrics"], **options)
+    telemetry.execute("user.changed", {"count": 50})
+    if "metric_interval" in options:
+        receiver.wait_until(lambda: receiver.received)
+    assert bridge.shutdown(WAIT_TIMEOUT_S)
+
+    exported = [metric for metric in receiver.accepted("metrics") if metric.name == "sessions"]
+    points = [
+        (point.as_double, point.flags) for metric in exported for point in metric.sum.data_points
+    ]
+    assert (50, 0) in points
+    assert points[-1] == ((0, 1) if is_ended else (50, 0))

@@ -27,19 +27,28 @@ class _Run:
 _latest_runs: Final[dict[tuple[str, ...], _Run]] = {}
 
 
-def record_run_times(definition: Definition, span: str, *, is_start: bool) -> Definition:
-    """Return a copy of a schedule's gauge that records the current time, and tracks the runs."""
+@dataclass(frozen=True, slots=True)
+class _RunTime:
+    """A gauge's measurement function. It compares by value, so that a new bridge continues it."""
 
-    def measure(_measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> int:
-        job = (span, *[str(metadata.get(condition.key)) for condition in definition.keep])
-        if is_start:
+    span: str
+    keys: tuple[str, ...]
+    is_start: bool
+
+    def __call__(self, _measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> int:
+        job = (self.span, *[str(metadata.get(key)) for key in self.keys])
+        if self.is_start:
             _latest_runs[job] = _Run(time.monotonic_ns())
         elif run := _latest_runs.get(job):
             run.end_ns = time.monotonic_ns()
         # Every database stores whole seconds exactly, so rounding can't put a start after its end.
         return wall_clock() // 10**9
 
-    return replace(definition, measurement=measure)
+
+def record_run_times(definition: Definition, span: str, *, is_start: bool) -> Definition:
+    """Return a copy of a schedule's gauge that records the current time, and tracks the runs."""
+    keys = tuple(condition.key for condition in definition.keep)
+    return replace(definition, measurement=_RunTime(span, keys, is_start))
 
 
 def scheduled_time_ns() -> int | None:

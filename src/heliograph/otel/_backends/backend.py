@@ -70,6 +70,9 @@ class Backend(ABC):
         """Inherit what a replaced backend can't deliver in its final export, which is the block."""
         return nullcontext()
 
+    def finish_takeover(self, *, has_late_events: bool) -> None:  # noqa: B027 - optional hook
+        """Note that the replaced backends have shut down, though events may still reach them."""
+
     def health(self) -> Health:
         self._run_maintenance()
         return Health(open_spans=self.parts.open_spans(), unusable=self.parts.unusable())

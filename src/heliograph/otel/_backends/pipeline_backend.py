@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -46,10 +46,14 @@ class PipelineBackend(Backend):
 
     uses_providers = False
 
-    def __init__(self, catalog: Catalog, settings: Settings, options: Options) -> None:
+    def __init__(
+        self, catalog: Catalog, settings: Settings, options: Options, replaces: Sequence[Backend]
+    ) -> None:
         parts = BridgeParts.from_options(catalog, options)
         super().__init__(parts)
-        metrics = PipelineMetrics(parts, settings)
+        replaced = [backend for backend in replaces if isinstance(backend, PipelineBackend)]
+        metrics = PipelineMetrics(parts, settings, [backend._metrics for backend in replaced])
+        self._metrics: PipelineMetrics = metrics
         parts.metrics = metrics.aggregate
         parts.exponential = settings.exponential_histograms
         parts.define_metrics(options.metrics)
@@ -63,6 +67,7 @@ class PipelineBackend(Backend):
             backoff=options.backoff,
             readings=metrics.readings,
             others=metrics.libraries,
+            replaces=[backend.pipeline for backend in replaced],
         )
         metrics.pipeline = self.pipeline
         self.store: Store | None = self.pipeline.store
@@ -162,6 +167,9 @@ class PipelineBackend(Backend):
         if self.store is not None:
             with suppress(OSError):  # the store retries this periodically
                 self.store.inherit()
+
+    def finish_takeover(self, *, has_late_events: bool) -> None:
+        self.pipeline.start_collecting(has_late_events=has_late_events)
 
     def health(self) -> Health:
         return replace(

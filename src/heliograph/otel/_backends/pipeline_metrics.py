@@ -3,15 +3,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from opentelemetry.sdk.resources import SERVICE_NAME
 
+from heliograph.catalog._mapping.exported import sensitive_keys
 from heliograph.metrics import Aggregate, from_catalog
 from heliograph.otel._backends.ticker import Ticker
 from heliograph.otel._bridge_parts import BridgeParts
 from heliograph.otel._conversion.metrics import never_sampled, sampled_span
+from heliograph.otel._delivery.key_rotation import is_same_recipient
 from heliograph.otel._delivery.pipeline import Pipeline
 from heliograph.otel._delivery.readings import (
     MarkedReadings,
@@ -44,8 +47,11 @@ class PipelineMetrics:
 
     pipeline: Pipeline
 
-    def __init__(self, parts: BridgeParts, settings: Settings) -> None:
+    def __init__(
+        self, parts: BridgeParts, settings: Settings, replaces: Sequence[PipelineMetrics]
+    ) -> None:
         self._parts = parts
+        self._settings = settings
         self.resource: ProcessResource = settings.resource
         self.aggregate: Aggregate | None = None
         self.readings: ReadingsQueue | None = None
@@ -62,7 +68,10 @@ class PipelineMetrics:
             self._workers = workers.Workers(settings.multiprocess_dir, service)
             self.resource = ServiceResource(settings.resource, self._workers)
         if settings.shows_metrics or self._workers is not None:
-            self.aggregate = self._create_aggregate(settings)
+            continued = [
+                old.aggregate for old in replaces if old.aggregate and self._continues(old)
+            ]
+            self.aggregate = self._create_aggregate(settings, continued)
         if settings.auto_instrument:
             from heliograph.otel._auto_instrumentation import providers  # as above
 
@@ -86,7 +95,23 @@ class PipelineMetrics:
         if self.libraries is not None:
             self.libraries.observe()
 
-    def _create_aggregate(self, settings: Settings) -> Aggregate:
+    def _continues(self, previous: PipelineMetrics) -> bool:
+        """Return whether a replaced bridge exports the same series to the same recipient."""
+        old = previous._settings.destinations.get("metrics")
+        new = self._settings.destinations.get("metrics")
+        return (
+            (is_same_recipient(old, new) if old and new else old is new)
+            and previous._workers is None  # shared totals continue in their directory
+            and self._workers is None
+            and previous.resource.attributes == self.resource.attributes
+            and previous._settings.temporality == self._settings.temporality
+            and previous._settings.exemplars == self._settings.exemplars
+            # A series may have a tag that the new catalogs declare as sensitive.
+            and sensitive_keys(previous._parts.catalog.documents)
+            >= sensitive_keys(self._parts.catalog.documents)
+        )
+
+    def _create_aggregate(self, settings: Settings, continued: Sequence[Aggregate]) -> Aggregate:
         definitions = from_catalog(self._parts.catalog, exponential=settings.exponential_histograms)
         has_readings = self._has_collector  # a catalog with readings may be added at any time
         if has_readings and settings.disk_buffer is None:
@@ -98,6 +123,7 @@ class PipelineMetrics:
             exemplar=sampled_span() if settings.exemplars else never_sampled,
             readings=encoder(self._readings_buffer, settings.resource) if has_readings else None,
             workers=self._workers,
+            continues=continued,
         )
 
     def _readings_buffer(self) -> ReadingsBuffer:

@@ -146,6 +146,7 @@ class Encoder(RequestSource):
         start, stop = decision.part
         items = stop - start
         result = decision.result
+        self.postpones_backoff = False
         if decision.action in {Action.DROP, Action.ACKNOWLEDGE}:
             self._deferred_ids.discard(self._oversized_id)
             self._encoded.release(items)
@@ -158,9 +159,7 @@ class Encoder(RequestSource):
             self._deferred_ids.add(self._oversized_id)
             self._request = None
         elif decision.action is Action.DROP:
-            self.source.release(items)
-            unencodable = result.status is ExportStatus.UNENCODABLE
-            self.source.drop("unencodable" if unencodable else "refused", items)
+            self.postpones_backoff = self.source.reject(items, result)
         elif decision.action is Action.ACKNOWLEDGE:
             if self._can_double_limit:
                 self._limit = min(self._limit * 2, self._batch_size)

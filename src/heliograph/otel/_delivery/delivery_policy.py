@@ -281,6 +281,8 @@ class RequestSource(ABC):
     """The pending requests of one signal, in memory or in the disk buffer."""
 
     source: QueueStats
+    postpones_backoff: bool = False
+    """Whether the last request was set aside, so that the next one must still be attempted."""
 
     @abstractmethod
     def delivered(self) -> int:

@@ -8,6 +8,7 @@ attempt can be retried without losing data.
 from __future__ import annotations
 
 import math
+import threading
 import time
 from _thread import RLock
 from collections import Counter, deque
@@ -16,10 +17,11 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias
 
+from heliograph.otel._delivery.delivery_policy import OVERSIZED_RESPONSE, ExportResult, ExportStatus
 from heliograph.otel._delivery.first_zeros import FirstZeros
 from heliograph.otel._delivery.item_sizes import measure_item
 from heliograph.otel._delivery.memory_budget import MemoryBudget
-from heliograph.otel._delivery.staleness_markers import StalenessTracker
+from heliograph.otel._delivery.staleness_markers import StalenessTracker, end_up_down_counters
 
 if TYPE_CHECKING:
     from opentelemetry.sdk.metrics.export import MetricsData
@@ -100,6 +102,14 @@ class ExportSource(QueueStats, Protocol):
     def release(self, count: int) -> None:
         """Remove the first `count` items of the current batch."""
 
+    def reject(self, count: int, result: ExportResult) -> bool:
+        """Handle the first `count` items after a failure that is not transient.
+
+        Returns:
+            Whether they were set aside until the next item shows if the collector accepts any.
+        """
+        ...
+
     def drop(self, reason: str, count: int) -> None:
         """Record that `count` items will never be exported."""
 
@@ -132,6 +142,14 @@ class _BaseSource:
     def front(self, count: int) -> Any:
         batch = self.batch(count)
         return None if batch is None else batch[0]
+
+    def release(self, count: int) -> None:
+        raise NotImplementedError
+
+    def reject(self, count: int, result: ExportResult) -> bool:
+        self.release(count)
+        self.drop("unencodable" if result.status is ExportStatus.UNENCODABLE else "refused", count)
+        return False
 
     def released(self) -> int:
         return self._released
@@ -307,6 +325,8 @@ class PendingMetrics(NamedTuple):
     resource: Resource
     newest_ns: int
     """The timestamp of the newest point."""
+    is_final: bool = False
+    """Whether no later collection contains these points."""
 
     def slice(self, start: int, stop: int) -> PendingMetrics:
         """Return the batch with only the points from `start` to `stop`, counted across metrics."""
@@ -397,6 +417,13 @@ class MetricsSource(MetricBatches):
 
     Either way, memory use depends on the number of series and not on the length of an outage.
 
+    A batch also stays queued while the collector rejects the credentials. After another rejection,
+    a final batch is set aside, so that it can't block the others. It is retried in each round until
+    the collector accepts another batch, and then once more.
+
+    A replacement collects nothing until the replaced bridges have made their final export. It then
+    takes over what they couldn't deliver to the same recipient, with their resource.
+
     Batches are sent oldest first, because Prometheus rejects a whole request if any of its points
     is older than the newest one in the previous request. For the same reason, `before_batch` is
     called with the time of a batch's newest point, so that it can send older data first.
@@ -409,6 +436,8 @@ class MetricsSource(MetricBatches):
 
     skips_idle_status: bool = False
     """Whether to export nothing if the bridge's status is all there is."""
+    ends_up_down_counters: bool = False
+    """Whether the next process has other series, to which these must not be added."""
 
     def __init__(
         self,
@@ -423,13 +452,14 @@ class MetricsSource(MetricBatches):
         staleness_markers: bool = False,
         first_zeros: bool = True,
         copy_to: Sequence[Callable[[PendingMetrics], None]] = (),
+        replaces: Sequence[MetricsSource] = (),
     ) -> None:
         self._aggregate = aggregate
         self._resource = resource
         aggregate.retain_final_totals()
         self._staleness_markers = staleness_markers
         has_zeros = first_zeros and temporality != "delta"
-        self.zeros: FirstZeros | None = FirstZeros() if has_zeros else None
+        self.zeros: FirstZeros | None = FirstZeros(aggregate.is_inherited) if has_zeros else None
         self._copy_to = copy_to
         self._temporality: Temporality = temporality
         self._batch_size = batch_size
@@ -441,9 +471,21 @@ class MetricsSource(MetricBatches):
 
             self._convert_sdk_metrics = scoped_metrics_data
         super().__init__(before_batch)
+        if replaces:
+            self._replaced.extend(replaces)
+            self._may_collect.clear()
 
     def restart(self) -> None:
         super().restart()
+        self._set_aside: list[PendingMetrics] = []
+        self._replaced: deque[MetricsSource] = deque()
+        self._successor: MetricsSource | None = None
+        self._may_collect = threading.Event()
+        self._may_collect.set()
+        self._is_closed = False
+        self._has_run_on_schedule = False
+        self._has_uncollected = False
+        """Whether the aggregate may have values that are neither queued nor delivered."""
         self._staleness = StalenessTracker()
         self._series_count = 0
         if self._library_metrics is not None:
@@ -454,6 +496,10 @@ class MetricsSource(MetricBatches):
 
         Such a round sends readings, after which a zero with an older time would be out of order.
         """
+        timeout = None if until is None else max(0.0, until - time.monotonic())
+        if not self._may_collect.wait(timeout) or self._is_closed:
+            return
+        self._take_over()
         if not early:
             self._collect_all(until)
         elif self.zeros is not None and self.has_new_series:
@@ -463,6 +509,65 @@ class MetricsSource(MetricBatches):
             self._enqueue_final(self.zeros.update(metrics, self._starts_at_zero, is_peek=True))
         if self.zeros is not None and (early or self._pending):
             self.zeros.note_sent()
+
+    def finish(self) -> None:
+        self._pending.extendleft(reversed(self._set_aside))
+        self._set_aside = []
+
+    def release(self, count: int) -> None:
+        super().release(count)
+        self._pending.extend(batch._replace(is_final=False) for batch in self._set_aside)
+        self._set_aside = []
+
+    def reject(self, count: int, result: ExportResult) -> bool:
+        if result.blames_credentials:
+            return False
+        self._has_uncollected = True
+        set_aside, self._set_aside = self._set_aside, []  # only a delivery may release them
+        first = next(iter(self._pending.copy()), None)  # unless the source has just been closed
+        may_retry = result.status is ExportStatus.NON_RETRYABLE and result != OVERSIZED_RESPONSE
+        if first is None or not (first.is_final and may_retry and self.zeros):
+            super().reject(count, result)
+            self._set_aside = set_aside
+            return False
+        self.release(count)
+        self._released -= count
+        self._set_aside = _append_part(set_aside, first.slice(0, count))
+        return True
+
+    def forward_to(self, successor: MetricsSource) -> None:
+        """Leave what the final export doesn't deliver to a source that `replaces` this one."""
+        self._successor = successor
+        self._has_uncollected = True
+
+    def start_collecting(self, *, has_late_events: bool) -> None:
+        """Note that the replaced bridges have shut down, though events may still reach them."""
+        for previous in self._replaced.copy():
+            previous._has_uncollected |= has_late_events
+        self._may_collect.set()
+
+    def close(self) -> int:
+        self._is_closed = True
+        self._may_collect.set()
+        self._take_over()
+        self.finish()
+        if self._successor is not None and not self._successor._is_closed:
+            return 0
+        return super().close()
+
+    def _take_over(self) -> None:
+        """Queue the undelivered metrics of the replaced bridges."""
+        with self._lock:
+            replaced, self._replaced = self._replaced, deque()
+        for previous in replaced:
+            if previous._successor is self and previous._is_closed:
+                if previous._has_uncollected:
+                    previous._enqueue_final(previous._collect_with_zeros(None))
+                undelivered, previous._pending = previous._pending, deque()
+                for batch in sorted(undelivered.copy(), key=lambda batch: batch.newest_ns):
+                    self.put(batch._replace(is_final=True))
+            if self.zeros is not None and previous.zeros is not None:
+                self.zeros.follow(previous.zeros)
 
     @property
     def has_new_series(self) -> bool:
@@ -476,22 +581,16 @@ class MetricsSource(MetricBatches):
             self._discard_superseded()
         elif self._pending and (until is None or len(self._pending) >= _MAX_DELTA_BATCHES):
             return
-        if self.zeros is not None:
-            self.zeros.wait_for_room()
-        metrics = self._collect(until)
-        # Afterward, so that a series which expires during the collection is in one of the two.
-        ended = self._aggregate.ended(self._temporality)
+        metrics = self._collect_with_zeros(until)
         is_idle = self.skips_idle_status and all(
             metric.name.startswith(_STATUS_METRICS) for metric in metrics
         )
-        if self.zeros is not None:
-            self._enqueue_zeros(self.zeros.update([*ended, *metrics], self._starts_at_zero))
-        self._enqueue_final(ended)
-        if self.zeros is not None:
-            counted = list(filter(self._starts_at_zero, metrics))
-            self._enqueue_final(self.zeros.restart_returned(ended, counted))
         if not is_idle:
             self._enqueue_metrics(metrics, MetricBatch)
+        # A short job only exports at its end, so a marker would hide its result.
+        if self.ends_up_down_counters and self._has_run_on_schedule:
+            self._enqueue_final(end_up_down_counters(metrics))
+        self._has_run_on_schedule |= until is None
         if self._library_metrics is not None:
             self._enqueue_metrics(self._library_metrics.collect(), self._convert_sdk_metrics)
             started_ns = time.time_ns()
@@ -504,9 +603,25 @@ class MetricsSource(MetricBatches):
             self._enqueue_metrics(metrics, MetricBatch)
         self._pending = deque(sorted(self._pending.copy(), key=lambda batch: batch.newest_ns))
 
+    def _collect_with_zeros(self, until: float | None) -> Sequence[MetricPoints]:
+        """Return the aggregate's metrics, and enqueue the zeros and final totals before them."""
+        self._has_uncollected = False
+        if self.zeros is not None:
+            self.zeros.wait_for_room()
+        metrics = self._collect(until)
+        # Afterward, so that a series which expires during the collection is in one of the two.
+        ended = self._aggregate.ended(self._temporality)
+        if self.zeros is not None:
+            self._enqueue_zeros(self.zeros.update(metrics, self._starts_at_zero, ended=ended))
+        self._enqueue_final(ended)
+        if self.zeros is not None:
+            counted = list(filter(self._starts_at_zero, metrics))
+            self._enqueue_final(self.zeros.restart_returned(ended, counted))
+        return metrics
+
     def _discard_superseded(self) -> None:
         """Discard the unsent cumulative batches, except for final totals, markers and zeros."""
-        final = [batch for batch in self._pending if batch.convert is _convert_final]
+        final = [batch for batch in self._pending if batch.is_final]
         if overflow := final[:-_MAX_FINAL_BATCHES]:
             self.drop("queue_full", sum(batch.points for batch in overflow))
             del final[:-_MAX_FINAL_BATCHES]
@@ -531,35 +646,42 @@ class MetricsSource(MetricBatches):
 
     def _enqueue_final(self, metrics: Iterable[MetricPoints]) -> None:
         """Enqueue points that no later collection contains."""
-        self._enqueue_metrics(metrics, _convert_final)
+        self._enqueue_metrics(metrics, MetricBatch, is_final=True)
 
     def _collect_aggregate(self) -> Sequence[MetricPoints]:
         return self._aggregate.collect(self._temporality)
 
-    def _enqueue_metrics(self, metrics: Iterable[Any], convert: _Converter) -> None:
+    def _enqueue_metrics(
+        self, metrics: Iterable[Any], convert: _Converter, *, is_final: bool = False
+    ) -> None:
         batch: list[Any] = []
         size = 0
         for metric in metrics:
             points = len(_points_of(metric))
             if size and size + points > self._batch_size:
-                self._enqueue_batch(batch, size, convert)
+                self._enqueue_batch(batch, size, convert, is_final=is_final)
                 batch, size = [], 0
             batch.append(metric)
             size += points
         if size:
-            self._enqueue_batch(batch, size, convert)
+            self._enqueue_batch(batch, size, convert, is_final=is_final)
 
-    def _enqueue_batch(self, batch: list[Any], size: int, convert: _Converter) -> None:
+    def _enqueue_batch(
+        self, batch: list[Any], size: int, convert: _Converter, *, is_final: bool
+    ) -> None:
         newest_ns = max(map(_newest_time, batch))
-        pending = PendingMetrics(batch, size, convert, self._resource, newest_ns)
+        pending = PendingMetrics(batch, size, convert, self._resource, newest_ns, is_final)
         self.put(pending)
         for put_copy in self._copy_to:
             put_copy(pending)
 
 
-def _convert_final(metrics: Iterable[Any], resource: Resource) -> MetricBatch:
-    """Convert the points of `_enqueue_final`, whose batches are recognized by this function."""
-    return MetricBatch(metrics, resource)
+def _append_part(batches: list[PendingMetrics], part: PendingMetrics) -> list[PendingMetrics]:
+    """Append a part of a batch, joining it to the previous part if the batch was bisected."""
+    if batches and batches[-1]._replace(metrics=part.metrics, points=part.points) == part:
+        *batches, last = batches
+        part = part._replace(metrics=last.metrics + part.metrics, points=last.points + part.points)
+    return [*batches, part]
 
 
 def _separate_backdated(

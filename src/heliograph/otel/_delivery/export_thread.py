@@ -205,10 +205,15 @@ class Sender:
         self._inbox.put(flush)
         return flush
 
-    def stop(self) -> None:
-        """Abort any attempt in flight, stop the thread and drop the data queued in memory."""
+    def stop(self, grace: float = 0.0) -> None:
+        """Stop the thread, and drop the data queued in memory.
+
+        An attempt in flight is aborted after `grace` seconds.
+        """
         self._stopping.set()
         self._inbox.put(None)
+        if grace:
+            self.join(grace)
         self._poster.close()
         self.requests.close()
 
@@ -307,7 +312,8 @@ class Sender:
             if has_dropped and not delivery.persistent:
                 complete = False
             # `now` predates the attempt, because a short `Retry-After` may have expired by now.
-            if decision.delay is not None and now >= delivery.throttled_until:
+            backs_off = now >= delivery.throttled_until and not self.requests.postpones_backoff
+            if decision.delay is not None and backs_off:
                 return "failed", decision.delay
         if flush is not None and delivery.has_deferred(self.requests):
             complete = False

@@ -39,15 +39,19 @@ class FirstZeros:
 
     Attributes:
         collected_ns: A total has been exported unless it started after this time.
-        predecessor: That of a replaced bridge, whose final totals may be in the same series.
     """
 
-    def __init__(self) -> None:
+    def __init__(self, is_inherited: Callable[[MetricPoints], bool]) -> None:
         self.collected_ns: int = spans.wall_clock()
-        self.predecessor: FirstZeros | None = None
+        self._is_inherited = is_inherited
+        self._inherited_ns = 0
+        """Like `collected_ns`, for the totals that continue those of a replaced bridge."""
         self._sent_ns = 0
-        self._replaced_ns = 0
-        """When the predecessor sent its final totals."""
+
+    def follow(self, previous: FirstZeros) -> None:
+        """Continue after the final collection of a replaced bridge, which has the same series."""
+        self._inherited_ns = max(self._inherited_ns, previous.collected_ns)
+        self._sent_ns = max(self._sent_ns, previous._sent_ns, previous.collected_ns)
 
     def note_sent(self) -> None:
         """Record that points up to the current time are being sent, so that zeros follow them."""
@@ -65,26 +69,23 @@ class FirstZeros:
         metrics: Sequence[MetricPoints],
         starts_at_zero: Callable[[MetricPoints], bool],
         *,
+        ended: Sequence[MetricPoints] = (),
         is_peek: bool = False,
     ) -> list[MetricPoints]:
         """Record a collection, and return the zeros of its new totals.
 
-        `metrics` starts with the final totals of expired series. If such a series has returned, its
-        zero would precede its final total, so it is left to `restart_returned`. The values of a
-        peek aren't sent, so its zeros take their place.
+        `ended` has the final totals of expired series. If such a series has returned, its zero
+        would precede its final total, so it is left to `restart_returned`. The values of a peek
+        aren't sent, so its zeros take their place.
         """
-        if self.predecessor is not None:
-            self._replaced_ns = max(self.predecessor._sent_ns, self.predecessor._replaced_ns)
-            self.predecessor = None
         collected_ns = self.collected_ns
         times = [point.time for metric in metrics for point in metric.points[:1]]
         self.collected_ns = max(times, default=collected_ns)
         seen: set[object] = set()
         zeros = []
-        for metric in filter(is_total, metrics):
-            new = [point for point in metric.points if (point.start_time or 0) > collected_ns]
-            # A series that was created during the collection starts after the points' time.
-            self.collected_ns = max([self.collected_ns, *(point.start_time or 0 for point in new)])
+        for metric in filter(is_total, [*ended, *metrics]):
+            exported_ns = max(collected_ns, self._inherited_ns if self._is_inherited(metric) else 0)
+            new = [point for point in metric.points if (point.start_time or 0) > exported_ns]
             if metric.definition.ended_by:
                 new = _omit_returned(metric, new, seen)
             if new and starts_at_zero(metric):
@@ -114,7 +115,7 @@ class FirstZeros:
         """Return a time between the previous export and a value, or None if there is no room."""
         # The disk buffer may have batched readings since the values were collected.
         sent_ns = min(self._sent_ns, value_ns - 2 * TIMESTAMP_RESOLUTION_NS)
-        previous_ns = max(collected_ns, sent_ns, self._replaced_ns, value_ns - _MAX_AGE_NS)
+        previous_ns = max(collected_ns, sent_ns, value_ns - _MAX_AGE_NS)
         time_ns = previous_ns + TIMESTAMP_RESOLUTION_NS
         return time_ns if value_ns - time_ns >= TIMESTAMP_RESOLUTION_NS else None
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -71,7 +71,16 @@ class Pipeline:
         backoff: Backoff | None = None,
         readings: ReadingsQueue | None = None,
         others: LibraryMetrics | None = None,
+        replaces: Sequence[Pipeline] = (),
     ) -> None:
+        self._replaced_sources = [old._aggregated for old in replaces if old._aggregated]
+        self._exports_deltas = settings.temporality == "delta"
+        self._stop_grace_s: dict[Sender, float] = {}
+        # After a restart, they only continue with a shared directory or a stable instance ID.
+        self._do_series_continue = (
+            settings.multiprocess_dir is not None
+            or settings.resource.configured_instance_id is not None
+        )
         self._library_metrics = others
         self._before_collection = before_collection
         self._aggregate = aggregate
@@ -170,7 +179,9 @@ class Pipeline:
             staleness_markers=settings.staleness_markers,
             first_zeros=endpoint != NO_ENDPOINT,
             copy_to=[export.put_metrics for export in self._additional_exports(signal)],
+            replaces=self._replaced_sources,
         )
+        self._replaced_sources = []
         if readings is None:
             return aggregated
         return CombinedMetricsSource(readings, aggregated, queueing.delay)
@@ -294,26 +305,38 @@ class Pipeline:
         return buffer
 
     def forward_to(self, successor: Pipeline) -> None:
-        """Pass later spans and log records to the pipeline that replaces this one.
+        """Pass later and undelivered data to the pipeline that replaces this one.
 
         The final export still uses this pipeline's credentials, because the new ones may be another
         tenant's. If they are rejected, the data stays queued for a successor with a rotated key.
         """
-        if self._aggregated and successor._aggregated and successor._aggregated.zeros:
-            successor._aggregated.zeros.predecessor = self._aggregated.zeros
         for signal in self._queues.keys() & successor._queues.keys():
             self._queues[signal].forward_to(successor._queues[signal])
             successors = successor._additional_exports(signal)
             for old, new in zip(self._additional_exports(signal), successors, strict=False):
                 old.queue.forward_to(new.queue)
         for signal in self._destinations.keys() & successor._destinations.keys():
-            if not is_same_recipient(self._destinations[signal], successor._destinations[signal]):
-                continue
-            if signal != "metrics":
+            if is_same_recipient(self._destinations[signal], successor._destinations[signal]):
                 self._encoders[signal].has_successor = True
-            elif self._readings is not None and successor._readings is not None:
-                self._readings.forward_to(successor._readings)
-                self._encoders[signal].has_successor = True
+                if signal == "metrics":
+                    self._forward_metrics(successor)
+
+    def _forward_metrics(self, successor: Pipeline) -> None:
+        if self._readings is not None and successor._readings is not None:
+            self._readings.forward_to(successor._readings)
+        source = self._aggregated
+        # Shared totals stay in their directory.
+        if source and successor._aggregated and not isinstance(source, ServiceMetricsSource):
+            source.forward_to(successor._aggregated)
+            self._do_series_continue |= self.resource.attributes == successor.resource.attributes
+            if self._exports_deltas:
+                # The collector may count an aborted request, which the successor would send again.
+                self._stop_grace_s[self._senders["metrics"]] = self._destinations["metrics"].timeout
+
+    def start_collecting(self, *, has_late_events: bool) -> None:
+        """Collect metrics from now on, because the replaced pipelines have shut down."""
+        if self._aggregated is not None:
+            self._aggregated.start_collecting(has_late_events=has_late_events)
 
     def nudge(self, signal: Signal) -> None:
         """Wake a signal's sender because a full batch is ready. This never blocks."""
@@ -361,6 +384,8 @@ class Pipeline:
         self._closed = True
         if self._whole_traces is not None:
             self._whole_traces.release()
+        if self._aggregated is not None:
+            self._aggregated.ends_up_down_counters = not self._do_series_continue
         # A data loader starts new workers for every epoch. Each would wait for the collector, only
         # to report that it was idle, under a new instance ID.
         if self._aggregated is not None and is_worker_exiting():
@@ -373,7 +398,7 @@ class Pipeline:
     def _finish_shutdown(self, pending: _PendingFlush) -> FlushResult:
         result = self._wait(pending)
         for sender in self._threads():
-            sender.stop()
+            sender.stop(self._stop_grace_s.get(sender, 0.0))
         until = time.monotonic() + _JOIN_TIMEOUT_S
         for sender in self._threads():
             sender.join(max(0.0, until - time.monotonic()))

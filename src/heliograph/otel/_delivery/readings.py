@@ -19,6 +19,7 @@ from heliograph._util.otlp_requests import Frame, Series, message, requests
 from heliograph.catalog._mapping.prometheus_names import find_environment
 from heliograph.metrics import Definition
 from heliograph.metrics._points import TagValue
+from heliograph.otel._delivery.delivery_policy import ExportResult
 from heliograph.otel._delivery.export_queues import MetricBatches, Queue
 from heliograph.otel._delivery.metric_requests import metric_identity, scope_identity
 from heliograph.otel._delivery.point_labels import label_attributes
@@ -247,6 +248,9 @@ class CombinedMetricsSource:
 
     def release(self, count: int) -> None:
         self._current_source.release(count)
+
+    def reject(self, count: int, result: ExportResult) -> bool:
+        return self._current_source.reject(count, result)
 
     def drop(self, reason: str, count: int) -> None:
         self._current_source.drop(reason, count)

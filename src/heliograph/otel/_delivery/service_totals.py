@@ -155,6 +155,7 @@ class ServiceMetricsSource(MetricsSource):
 
     def finish(self) -> None:
         """End the turn. The next one collects new totals, which replace the unsent ones."""
+        super().finish()
         if self._end_turn is not None:
             if self._export is not None and not self.queued():
                 self._stream.mark_delivered()

@@ -12,7 +12,7 @@ from dataclasses import replace
 from math import nan
 
 from heliograph._core import spans
-from heliograph.metrics._points import MetricPoints, NumberPoint
+from heliograph.metrics._points import TIMESTAMP_RESOLUTION_NS, MetricPoints, NumberPoint
 
 
 class StalenessMarker(NumberPoint):
@@ -32,6 +32,22 @@ def mark_ended(metric: MetricPoints) -> MetricPoints:
         value = type(point.value)(0) if metric.instrument == "sum" else point.value
         markers.append(StalenessMarker(point.attributes, point.start_time, point.time, value))
     return replace(metric, points=tuple(markers))
+
+
+def end_up_down_counters(metrics: Sequence[MetricPoints]) -> list[MetricPoints]:
+    """Return markers to follow the last values of a process's own up-down counters.
+
+    They need no setting, because the zero that a backend may store instead is right too.
+    """
+    ended = [
+        mark_ended(metric)
+        for metric in metrics
+        if metric.instrument == "sum" and not (metric.monotonic or metric.lasting)
+    ]
+    for metric in ended:
+        for marker in metric.points:
+            marker.time += TIMESTAMP_RESOLUTION_NS
+    return ended
 
 
 class StalenessTracker:

@@ -36,6 +36,7 @@ from heliograph.catalog import Catalog
 from heliograph.catalog._find import builtin_folder, load_documents
 from heliograph.catalog._model import Document
 from heliograph.metrics._aggregate import attached
+from heliograph.metrics._child_processes import FLAG_SIZE
 from heliograph.otel._process.hooks import hook
 
 if TYPE_CHECKING:
@@ -106,7 +107,7 @@ class _InheritedSettings:
 
             with suppress(OSError):  # the child must export even without a temporary directory
                 if self._watcher_pid != os.getpid():
-                    self._flags.append(Arena(1))
+                    self._flags.append(Arena(FLAG_SIZE))
                     self._watcher_pid = os.getpid()
                 for aggregate in attached():
                     aggregate.children.watch(self._flags[-1].buffer)

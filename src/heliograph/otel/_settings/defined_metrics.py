@@ -6,13 +6,12 @@ from __future__ import annotations
 import logging
 import pickle
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import fields
 from typing import Any, ClassVar, Final
 
 from heliograph._util.files.problems import shorten
 from heliograph.catalog._mapping.exported import OtelInstrument
 from heliograph.metrics._aggregate import instrument_of
-from heliograph.metrics._definitions import Definition
+from heliograph.metrics._definitions import Definition, values_of
 from heliograph.otel._process.bridge_registry import running_bridges
 from heliograph.otel.errors import ConfigurationError, Fault
 
@@ -61,7 +60,7 @@ class DefinedMetrics:
     __hash__: ClassVar[None] = None  # type: ignore[assignment]  # functions may be unhashable
 
     def _values(self) -> Mapping[str, list[object]]:
-        return {definition.name: _values_of(definition) for definition in self}
+        return {definition.name: values_of(definition) for definition in self}
 
     def clashes(self, name: str, unit: str, instrument: OtelInstrument) -> bool:
         """Return whether a metric has the name of a definition, over OTLP or in Prometheus."""
@@ -81,12 +80,8 @@ def _names_of(name: str, unit: str, instrument: OtelInstrument) -> set[tuple[str
     return {("otlp", name.lower()), ("prometheus", metric_name(name, unit, instrument))}
 
 
-def _values_of(definition: Definition) -> list[object]:
-    return [getattr(definition, field.name) for field in fields(definition)]
-
-
 def _has_function(definition: Definition) -> bool:
-    return any(map(callable, _values_of(definition)))
+    return any(map(callable, values_of(definition)))
 
 
 def _pickle(definition: Definition) -> bytes | None:
