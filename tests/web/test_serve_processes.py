@@ -342,6 +342,57 @@ def test_scrape_is_refused_once_a_pool_has_used_a_librarys_instrument(
     assert "HELIOGRAPH_MULTIPROCESS_DIR" in run_python("pool.py", method, cwd=tmp_path)
 
 
+@pytest.mark.parametrize("method", multiprocessing.get_all_start_methods()[:2])
+def test_instrumentation_in_a_pool_causes_one_warning_instead_of_a_refusal(
+    method: str, tmp_path: Path
+) -> None:
+    program = LIBRARY_IN_A_POOL.replace('meter("', 'meter("opentelemetry.instrumentation.')
+    (tmp_path / "pool.py").write_text(f"{program}    print(web.scrape())", "utf-8")
+
+    output = run_python("pool.py", method, cwd=tmp_path)
+
+    assert re.search(r"(?m)^library_calls_total.* 1$", output)
+    assert output.count("HELIOGRAPH_MULTIPROCESS_DIR") == 1
+
+
+FORKED_WORKERS = """
+import multiprocessing, urllib.error, urllib.request
+from wsgiref.simple_server import make_server
+from heliograph import otel, web
+
+def serve(server, own_port):
+    otel.configure("none", service_name="mill")
+    if own_port:
+        server = make_server("127.0.0.1", 0, web.wsgi())
+    ports.put(server.server_port)
+    server.serve_forever()
+
+context = multiprocessing.get_context("fork")
+inherited = make_server("127.0.0.1", 0, web.wsgi())
+for count, own_port in (1, False), (2, False), (2, True):
+    ports = context.SimpleQueue()
+    workers = [context.Process(target=serve, args=(inherited, own_port)) for _ in range(count)]
+    for worker in workers:
+        worker.start()
+    port, *_ = [ports.get() for _ in workers]
+    try:
+        status = urllib.request.urlopen(f"http://127.0.0.1:{port}/metrics").status
+    except urllib.error.HTTPError as error:
+        status = error.code
+    print(f"status={status}", flush=True)
+    for worker in workers:
+        worker.kill()
+        worker.join()
+"""
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="needs /proc")
+def test_workers_of_an_unknown_server_are_only_refused_on_a_shared_port() -> None:
+    output = run_python("-c", FORKED_WORKERS)
+
+    assert re.findall(r"status=(\d+)", output) == ["200", "503", "200"], output
+
+
 REMOVED_GAUGES = """
 from prometheus_client import Gauge
 from heliograph import otel, web

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from heliograph._util.content_encoding import compress_if_accepted
 from heliograph._util.servers import count_server_workers
+from heliograph._util.shared_ports import count_port_sharers
 from heliograph.metrics._aggregate import Aggregate, attached
 from heliograph.metrics._points import MetricPoints
 from heliograph.metrics._prometheus_text import OPENMETRICS, PROMETHEUS, exposition, target_info
@@ -43,8 +44,10 @@ _NO_METRICS_COMMENT: Final = (
 def show_metrics(request: WebRequest) -> Response:
     """Respond to a scrape that any of the server's workers may have received."""
     count = _count_server_workers(os.getpid())
-    if count > 1 and (fix := _find_sharing_fix(attached())):
-        return _refuse(f"it only has the values of one of {count} workers. {fix}")
+    if count != 1 and (fix := _find_sharing_fix(attached())):
+        count = count or count_port_sharers()
+        if count > 1:
+            return _refuse(f"it only has the values of one of {count} workers. {fix}")
     return show_process_metrics(request)
 
 
@@ -53,6 +56,9 @@ def show_process_metrics(request: WebRequest) -> Response:
     aggregates = attached()
     if any(aggregate.children.have_recorded for aggregate in aggregates):
         return _refuse(f"it lacks the values that child processes have recorded. {_SHARING_FIX}")
+    if any(aggregate.children.have_instrumented for aggregate in aggregates):
+        problem = "/metrics omits the values that instrumentations have recorded in child processes"
+        _warn_once(f"{problem}. {_SHARING_FIX}", os.getpid())
     response = _render(request, aggregates)
     # Afterward, because only a collection detects some problems.
     if any(aggregate.workers and not aggregate.workers.can_read() for aggregate in aggregates):
