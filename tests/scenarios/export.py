@@ -31,6 +31,7 @@ from tests.scenarios.export_ledger import (
     ACCEPT_AND_DISCONNECT,
     COLLECTORS,
     DISCONNECT,
+    SLOW,
     Balance,
     Ledger,
 )
@@ -39,10 +40,12 @@ from tests.scenarios.scenario import Scenario, Step, draw_options, draw_subset
 SOURCES = ["shop", "bank", "mailer", "misc", "api", "prom"]
 OPTIONAL_ACTIONS = [
     *("shutdown", "instrument", "rejected_configure", "fork", "restart"),
-    *("load_catalog", "fault", "flush", "open_span"),
+    *("load_catalog", "fault", "flush", "open_span", "rotate_key"),
 ]
 FAULTS = [400, 401, 413, 429, 500, DISCONNECT, ACCEPT_AND_DISCONNECT]
+OLD_KEY_RESPONSES = [401, 403, 503, SLOW]
 PROCESS_TIMEOUT_S = 120
+SLOW_RESPONSE_S = 0.3
 
 
 def generate(rng):
@@ -55,6 +58,8 @@ def generate(rng):
     actions = rng.choices(enabled, k=rng.randint(4, 16))
     if rng.random() < 0.8:
         actions.insert(0, "configure")
+    if rng.random() < 0.3:
+        actions += ["emit", "rotate_key", "emit"]
     sources = draw_subset(rng, SOURCES)
     return Scenario(*(generate_step(rng, action, sources) for action in actions), **settings)
 
@@ -72,6 +77,9 @@ def generate_step(rng, action, sources):
             options |= draw_options(
                 rng, 0.25, name=["two", "private"], auto=[True, False], listed=[True], busy=[True]
             )
+        case "rotate_key":
+            options = draw_options(rng, 0.8, old_key=OLD_KEY_RESPONSES)
+            options |= draw_options(rng, 0.3, busy=[True], flush=[True], release=[True])
         case "shutdown":
             options = draw_options(rng, 0.3, name=["two", "sdk", "private"])
         case "fork":
@@ -91,7 +99,12 @@ def run(scenario):
 class Fault(ctypes.Structure):
     """How the collectors respond to the next requests. It is in shared memory."""
 
-    _fields_ = (("status", ctypes.c_int), ("remaining", ctypes.c_int))
+    _fields_ = (
+        ("status", ctypes.c_int),
+        ("remaining", ctypes.c_int),
+        ("old_key", ctypes.c_int),
+        ("old_key_status", ctypes.c_int),
+    )
 
 
 class Collector(http.server.HTTPServer):
@@ -115,7 +128,12 @@ class RequestHandler(http.server.BaseHTTPRequestHandler):
         if len(body) < size:
             return
         status = 200
-        if self.server.fault.remaining > 0:
+        if self.headers["api-key"] == str(self.server.fault.old_key):
+            status = self.server.fault.old_key_status
+            if status == SLOW:
+                time.sleep(SLOW_RESPONSE_S)
+                status = 200
+        elif self.server.fault.remaining > 0:
             self.server.fault.remaining -= 1
             status = self.server.fault.status
         if status in {200, ACCEPT_AND_DISCONNECT}:

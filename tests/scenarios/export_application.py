@@ -32,7 +32,7 @@ from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
 import heliograph
 from heliograph import catalog, otel
 from heliograph.store import DiskBuffer
-from tests.scenarios.export_ledger import COLLECTORS
+from tests.scenarios.export_ledger import COLLECTORS, SLOW
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 FORK = multiprocessing.get_context("fork")
@@ -76,6 +76,10 @@ class Application:
         self.shutdown_counts = Counter()
         self.loaded_catalogs = set()
         self.numbers = itertools.count()
+        self.key_numbers = itertools.count(1)
+        self.key = self.create_key()
+        self.release = 0
+        self.last_call = None
         self.tracer = trace.get_tracer("api")
         self.api_counter = metrics.get_meter("api").create_counter("api.tally")
         self.prometheus_counter = prometheus_client.Counter("prom_tally", "Tally")
@@ -113,6 +117,7 @@ class Application:
     # -- Life cycle -------------------------------------------------------------------------------
 
     def do_configure(self, name="one", version=1, auto=None, listed=False, busy=False):
+        call = {"version": version, "auto": auto, "listed": listed}
         if name == "private":
             auto = False
         elif auto is None:
@@ -121,7 +126,10 @@ class Application:
             with self.emitting_thread() if busy and name in self.bridges else nullcontext():
                 bridge = otel.configure(
                     self.urls[destination_of(name)],
-                    headers={"version": str(version)},
+                    headers={"version": str(version), "api-key": str(self.key_of(name))},
+                    resource_attributes={
+                        "service.version": str(self.release if name == "one" else 0)
+                    },
                     auto_instrument=auto,
                     catalogs=os.environ["HELIOGRAPH_CATALOGS"] if listed else None,
                     **self.build_options(name),
@@ -132,6 +140,8 @@ class Application:
                 return
             raise
         self.loaded_catalogs.add("shop")
+        if name == "one":
+            self.last_call = call
         if bridge is self.bridges.get(name):
             return
         self.retire(name)
@@ -140,6 +150,29 @@ class Application:
             self.automatic_bridges.add(name)
         if listed:
             self.bridges_with_listed_catalogs.add(name)
+
+    def do_rotate_key(self, old_key=200, busy=False, flush=False, release=False):
+        """Replace bridge `one`, while its collector responds to the old key with `old_key`."""
+        bridge = self.bridges.get("one")
+        if bridge is None:
+            return
+        self.fault.old_key_status = old_key
+        self.fault.old_key = self.key
+        if flush:
+            bridge.flush(0.1)
+        if old_key == SLOW:
+            bridge.exit_timeout = 0.05
+        self.key = self.create_key()
+        if release:
+            self.release += 1
+        self.do_configure(busy=busy, **self.last_call)
+        self.fault.old_key = 0  # the parent of a forked child still uses that key
+
+    def create_key(self):
+        return os.getpid() * 100 + next(self.key_numbers)
+
+    def key_of(self, name):
+        return self.key if name == "one" else name
 
     def build_options(self, name):
         options = {

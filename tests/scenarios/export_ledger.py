@@ -16,12 +16,14 @@ from types import SimpleNamespace
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
+from opentelemetry.proto.metrics.v1.metrics_pb2 import AGGREGATION_TEMPORALITY_DELTA
 
 COLLECTORS = ("one", "two")
 SOURCES_WITH_COUNTER = ("shop", "mailer", "api", "prom")
 # A fault is an HTTP status or one of these.
 DISCONNECT = 1
 ACCEPT_AND_DISCONNECT = 2
+SLOW = 3
 
 
 class Ledger:
@@ -63,6 +65,8 @@ class Ledger:
                         source=re.split("[._]", metric.name)[0],
                         series=f"{instance} {point.start_time_unix_nano}",
                         value=point.as_int or point.as_double,
+                        is_delta=metric.sum.aggregation_temporality
+                        == AGGREGATION_TEMPORALITY_DELTA,
                     )
 
 
@@ -87,6 +91,9 @@ class Balance:
         self._shares_metrics = "multiprocess" in scenario.settings
         self._faults = {
             step.options.get("status", 503) for step in scenario.steps if step.action == "fault"
+        }
+        self._old_key_responses = {
+            step.options.get("old_key") for step in scenario.steps if step.action == "rotate_key"
         }
 
     def find_violations(self):
@@ -113,7 +120,10 @@ class Balance:
     def _check_drops(self):
         # A disk buffer keeps everything that the collector hasn't rejected permanently.
         may_drop = self._faults & {400, 413} if self._has_disk_buffer else self._faults
+        has_revoked_key = not self._old_key_responses.isdisjoint({401, 403})
         for entry in self._select("dropped"):
+            if has_revoked_key and entry.signal != "metrics" and entry.reason == "refused":
+                continue  # they were sent before the rotation
             if entry.count and not may_drop and entry.reason != "queue_full":
                 yield "dropped-without-cause", f"{entry.count} {entry.signal}: {entry.reason}"
 
@@ -130,6 +140,8 @@ class Balance:
         # Dropped log records include heliograph's own, which have no label.
         if signal == "traces" and drops > len(absent):
             yield "drops-overcounted", f"at {to}: lost {len(absent)} spans, counted {drops}"
+        if SLOW in self._old_key_responses:
+            return  # the successor repeats a request for spans or logs that was aborted
         if self._faults and self._has_disk_buffer:
             return  # a request that is in flight at shutdown stays in the buffer
         for label, count in received.items():
@@ -137,10 +149,14 @@ class Balance:
                 yield "duplicate", f"{label} at {to}"
 
     def _check_counter(self, to, source):
-        # A backend sums the last value of each series and start time.
+        # A backend sums the last value of each series and start time. Few recognize a repeated
+        # delta, which is only unavoidable after a fault.
         last_values = Counter()
         for point in self._select("point", to=to, source=source):
-            last_values[point.series] = max(last_values[point.series], point.value)
+            if point.is_delta and not self._faults:
+                last_values[point.series] += point.value
+            else:
+                last_values[point.series] = max(last_values[point.series], point.value)
         total = last_values.total()
         maximum = len(self._select("incremented", source=source))
         if total > maximum:

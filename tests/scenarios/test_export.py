@@ -12,6 +12,16 @@ SCENARIOS = {
     "replacement while a thread emits": Scenario(
         Step("configure"), Step("configure", version=2, busy=True)
     ),
+    "rotation of a revoked key": Scenario(
+        Step("configure"),
+        Step("emit"),
+        Step("emit", source="api"),
+        Step("emit", source="prom"),
+        Step("rotate_key", old_key=401, flush=True),
+        Step("emit"),
+        auto=True,
+        temporality="delta",
+    ),
     "span under a library's span after auto-instrumentation was turned off": Scenario(
         Step("configure", auto=True),
         Step("configure"),
