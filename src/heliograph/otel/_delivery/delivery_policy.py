@@ -39,7 +39,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from heliograph._util.backoff import exponential_backoff
 
 if TYPE_CHECKING:
-    from heliograph.otel._delivery.export_queues import QueueStats
+    from heliograph.otel._delivery.queue_stats import QueueStats
     from heliograph.otel._settings.backoff import Backoff
 
 REQUEST_BUDGET_BYTES: Final = 1024 * 1024

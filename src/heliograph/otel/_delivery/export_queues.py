@@ -21,6 +21,7 @@ from heliograph.otel._delivery.delivery_policy import OVERSIZED_RESPONSE, Export
 from heliograph.otel._delivery.first_zeros import FirstZeros
 from heliograph.otel._delivery.item_sizes import measure_item
 from heliograph.otel._delivery.memory_budget import MemoryBudget
+from heliograph.otel._delivery.queue_stats import QueueStats
 from heliograph.otel._delivery.staleness_markers import StalenessTracker, end_up_down_counters
 
 if TYPE_CHECKING:
@@ -52,23 +53,6 @@ _STATUS_METRICS: Final = (
 
 watchers: Final[list[Callable[[Any], None]]] = []
 """Callbacks, such as the live page's, that get every span and log record, even dropped ones."""
-
-
-class QueueStats(Protocol):
-    """Statistics about one signal's queued and dropped items."""
-
-    @property
-    def capacity(self) -> int:
-        """The maximum number of queued items, or 0 if the limit is not an item count."""
-        ...
-
-    def queued(self) -> int:
-        """Return the number of queued items."""
-        ...
-
-    def dropped(self) -> Mapping[str, int]:
-        """Return the number of dropped items by reason."""
-        ...
 
 
 class ExportSource(QueueStats, Protocol):

@@ -42,7 +42,7 @@ from heliograph.otel._process.gevent_support import create_inbox
 from heliograph.otel._process.lazy_imports import is_importing
 
 if TYPE_CHECKING:
-    from heliograph.otel._delivery.export_queues import QueueStats
+    from heliograph.otel._delivery.queue_stats import QueueStats
     from heliograph.otel._settings.configuration import Signal
 
 _IMPORT_CHECK_INTERVAL_S: Final = 0.5
