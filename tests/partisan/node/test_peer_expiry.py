@@ -228,3 +228,22 @@ async def test_peer_expires_even_if_a_poller_reports_the_gauges(aggregate):
             await poller.poll_async()
 
         assert metrics_about(aggregate, a, b.name) == {}
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_only_the_latest_departed_peers_keep_their_series(aggregate, monkeypatch):
+    monkeypatch.setattr("heliograph.partisan._local.peer_expiry._MAX_FORMER_PEERS", 2)
+    async with cluster("a", "live", **DEFAULTS) as nodes:
+        a, live = nodes
+        names = []
+        for number in range(4):
+            job = await nodes.start(f"job{number}", join=a)
+            names.append(job.name)
+            await anyio.sleep(11)
+            await job.leave()
+            await nodes.stop(job)
+        await anyio.sleep(REPORTS_S)
+
+        assert [name for name in names if metrics_about(aggregate, a, name)] == names[-2:]
+        assert metrics_about(aggregate, a, live.name)

@@ -164,7 +164,7 @@ class EventReporter:
         spec: NodeSpec,
         reason: str | None = None,
     ) -> None:
-        self.peer_expiry.note(spec.name)
+        self.peer_expiry.note_peer(spec.name)
         self._emit(event, measurements, name=spec.name, listen_addrs=addresses(spec), reason=reason)
         self._publish(kind, spec.name, None, reason)
 
