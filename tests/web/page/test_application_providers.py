@@ -12,7 +12,7 @@ import pytest
 from tests.support.processes import run_process
 
 PROGRAM = """
-import json, sys, threading
+import json, sys
 from pathlib import Path
 from heliograph.web._history import History
 from heliograph.web._history.recorder import Recorder
@@ -28,26 +28,11 @@ from opentelemetry.sdk._logs import LoggerProvider
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 
-has_span_processor = threading.Event()
-has_log_processor = threading.Event()
-
-class Tracers(TracerProvider):
-    def add_span_processor(self, processor):
-        super().add_span_processor(processor)
-        has_span_processor.set()
-
-class Loggers(LoggerProvider):
-    def add_log_record_processor(self, processor):
-        super().add_log_record_processor(processor)
-        has_log_processor.set()
-
 resource = Resource.create({"service.name": "shop"})
-trace.set_tracer_provider(Tracers(resource=resource))
-loggers = Loggers(resource=resource)
+trace.set_tracer_provider(TracerProvider(resource=resource))
+loggers = LoggerProvider(resource=resource)
 set_logger_provider(loggers)
 recorder = early or Recorder(history)
-has_span_processor.wait()
-has_log_processor.wait()
 with trace.get_tracer("shop").start_as_current_span("order"):
     record = logging.LogRecord("shop", 30, "", 0, "late", (), None)
     LoggingHandler(logger_provider=loggers).emit(record)

@@ -172,8 +172,8 @@ class GlobalProviders:
         created = create_provider(signal, self._resource, settings)
         # Until a provider is set, the API returns a proxy, whose class differs per signal.
         if existing is None or "Proxy" in type(existing).__name__:
+            self.installed[signal] = created  # first, so that no thread sees it as a foreign one
             _PROVIDER_SETTERS[signal](created)
-            self.installed[signal] = created
             return None
         is_launched = any(existing is provider for provider in launched)
         if is_launched and (finish := take_over(signal, existing, created)):

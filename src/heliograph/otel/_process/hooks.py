@@ -3,8 +3,9 @@
 
 Code that changes the process does so under one of these names, so that users can turn the change
 off. A test compares the list below with a snapshot of the process. `otel.configure` installs every
-hook, but those from `log_export` on only with `auto_instrument=True`. `otel.instrument` installs
-`signals`, `atexit`, `os_exit` and `log_fields`. A hook that fails logs one warning and is skipped.
+hook but `live_page`, and those from `log_export` on only with `auto_instrument=True`.
+`otel.instrument` installs `signals`, `atexit`, `os_exit` and `log_fields`. A hook that fails logs
+one warning and is skipped.
 
 Hooks:
     signals: Installs handlers for `SIGTERM` and `SIGHUP`, and for SIGINT if it is `SIG_DFL`. Wraps
@@ -40,6 +41,9 @@ Hooks:
         disabled, request spans can be missing, end early, or join an earlier request.
     prometheus_client: Patches prometheus_client's registry and the classes of its metrics. Adds a
         `sys.meta_path` finder until it is imported, and a fork hook that runs in the child.
+    live_page: Only the live page installs this hook. Wraps the SDK's `TracerProvider.get_tracer`
+        and `LoggerProvider.get_logger`. If disabled, the page misses the first half second of a
+        global provider that the application installs later.
     none: These changes belong to no hook. `configure` starts the daemon threads `heliograph-otel-*`
         and `heliograph-end`, registers fork hooks, and wraps OpenTelemetry's global propagator
         unless `propagate=False`. With `auto_instrument=True`, it sets the global providers, which
@@ -47,11 +51,11 @@ Hooks:
         idle until then.
 
 When the last bridge has shut down, and no live page is recording, the threads stop. The propagator
-and the hooks `signals`, `atexit`, `os_exit`, `spawn` and `log_export` are then restored, unless
-other code has wrapped or replaced them. Signal handlers can only be restored in the main thread.
-`log_fields` stays, because a log format may name its fields. So do the instrumentations, the other
-patches and the global providers, which export nothing until another bridge enables
-auto-instrumentation.
+and the hooks `signals`, `atexit`, `os_exit`, `spawn`, `log_export` and `live_page` are then
+restored, unless other code has wrapped or replaced them. Signal handlers can only be restored in
+the main thread. `log_fields` stays, because a log format may name its fields. So do the
+instrumentations, the other patches and the global providers, which export nothing until another
+bridge enables auto-instrumentation.
 """
 
 from __future__ import annotations
@@ -76,6 +80,7 @@ HookName: TypeAlias = Literal[
     "existing_objects",
     "request_boundaries",
     "prometheus_client",
+    "live_page",
 ]
 HOOK_NAMES: Final[tuple[HookName, ...]] = get_args(HookName)
 ALL_HOOKS: Final = "all"

@@ -16,6 +16,7 @@ import uuid
 from collections import OrderedDict, deque
 from collections.abc import Callable, Mapping, Sequence
 from contextvars import Context
+from functools import wraps
 from typing import Any, Final, TypeAlias
 
 from opentelemetry.sdk.resources import Resource
@@ -28,6 +29,7 @@ from heliograph.otel._auto_instrumentation.providers import is_bridge_provider
 from heliograph.otel._delivery.export_queues import watchers
 from heliograph.otel._process.bridge_registry import registry
 from heliograph.otel._process.forks import register_after_fork
+from heliograph.otel._process.hooks import guarded, hook, process_hooks
 from heliograph.otel._recording.demand import announce_receiver
 from heliograph.otel._recording.recorded_span import readable
 from heliograph.otel._recording.sdk_names import (
@@ -55,6 +57,8 @@ _HTTP_TEMPORARY_REDIRECT: Final = 307
 # Writing a metrics snapshot also serves as the heartbeat of an idle worker.
 _SNAPSHOT_INTERVAL_S: Final = 10.0
 
+_provider_watchers: Final[set[ApplicationProviders]] = set()
+
 _Spans: TypeAlias = list[tuple[str, dict[str, Any]]]  # with their trace IDs
 _Logs: TypeAlias = list[dict[str, Any]]
 
@@ -74,6 +78,8 @@ class Recorder:
         self._providers = ApplicationProviders(self.put)
         self._providers.refresh()
         self._start()
+        _provider_watchers.add(self._providers)
+        _refresh_on_first_use()
         watchers.append(self.put)
         announce_receiver()
         register_after_fork(self._restart_in_child)
@@ -149,6 +155,7 @@ class Recorder:
         """Write the queued items and stop the thread."""
         if self.put in watchers:
             watchers.remove(self.put)
+        _provider_watchers.discard(self._providers)
         registry.remove(self)
         self.begin_ending(time.monotonic() + 10.0)()
         registry.restore_hooks_if_idle()
@@ -299,13 +306,20 @@ class ApplicationProviders:
     Providers created by `otel.configure` are skipped, because their spans already arrive through
     the export queues. `put` must not block.
 
-    OpenTelemetry doesn't announce a new provider, so one that is installed after the page is only
-    found at the next write. The page misses its data until then.
+    OpenTelemetry doesn't announce a new provider, so one that is installed after the page is found
+    when a tracer or logger is requested from it, or else at the next write. Its installation would
+    be too early, because the application's own processors, which may scrub, have to come first.
     """
 
     def __init__(self, put: Callable[[Any], None]) -> None:
         self._put = put
-        self._watched: set[int] = set()
+        self._watched: dict[int, object] = {}
+
+    def notice(self, provider: object) -> None:
+        """Check whether a provider that is in use has become a global one."""
+        if id(provider) not in self._watched:
+            with guarded("The live page's view of the application's provider"):
+                self.refresh()
 
     def refresh(self) -> None:
         tracers = get_tracer_provider()
@@ -316,10 +330,24 @@ class ApplicationProviders:
             loggers.add_log_record_processor(_LogForwarder(self._put))
 
     def _is_new(self, provider: object) -> bool:
-        if id(provider) in self._watched or is_bridge_provider(provider):
-            return False
-        self._watched.add(id(provider))
-        return True
+        token = object()  # several threads may find the provider concurrently
+        is_first = self._watched.setdefault(id(provider), token) is token
+        return is_first and not is_bridge_provider(provider)
+
+
+@hook("live_page")
+def _refresh_on_first_use() -> None:
+    def wrap(original: Callable[..., Any]) -> Callable[..., Any]:
+        @wraps(original)
+        def notice_and_call(provider: object, /, *args: Any, **options: Any) -> Any:
+            for watcher in _provider_watchers.copy():
+                watcher.notice(provider)
+            return original(provider, *args, **options)
+
+        return notice_and_call
+
+    process_hooks.patch(TracerProvider, "get_tracer", wrap)
+    process_hooks.patch(SdkLoggerProvider, "get_logger", wrap)
 
 
 class _SpanForwarder(SpanProcessor):
