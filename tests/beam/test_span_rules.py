@@ -114,6 +114,19 @@ async def test_request_that_is_killed_while_responding_is_counted_and_has_its_ro
 
 
 @pytest.mark.medium
+async def test_request_that_is_killed_before_responding_is_counted_without_a_status(shop) -> None:
+    async with exporting(shop, "phoenix") as collector:
+        steps = f"{START}, {DISPATCH}, timer:sleep(5), await:monitored(), exit(killed)"
+        shop.evaluate(f"await:exit_reported(spawn(fun() -> {steps} end))")
+
+    [point] = collector.metric("http.server.request.duration").points
+    assert point.attributes == {"http.request.method": "GET", "url.scheme": "http"}
+    assert point.count == 1
+    assert point.sum >= 0.005
+    assert "phoenix.route.exceptions" not in {metric.name for metric in collector.metrics}
+
+
+@pytest.mark.medium
 async def test_request_whose_route_returns_without_a_response_has_its_route(shop) -> None:
     returned = "telemetry:execute([phoenix, router_dispatch, stop], #{duration => 1}, #{})"
     async with exporting(shop, "phoenix") as collector:

@@ -79,15 +79,17 @@ class Groups:
         groups: dict[str, Group] = {}
         for aggregate in aggregates:
             for definition in aggregate.definitions:
-                is_observed = all(event in self._route_indexes for event in definition.events)
+                observed = [event for event in definition.events if event in self._route_indexes]
+                # A span's stop event may be selected without its exception event.
+                required = {name for name in definition.events if not name.endswith(".exception")}
                 feed = None
-                if is_observed and not definition.readings:
+                if observed and required.issubset(observed) and not definition.readings:
                     feed = aggregate.feed(definition, node)
                 if feed is None:
                     self.locally_counted_events.update(definition.events)
                     continue
                 self._feeds.append(feed)
-                for event in definition.events:
+                for event in observed:
                     for index in self._route_indexes[event]:
                         group = self._build_group(definition, event, index)
                         groups.setdefault(repr(group.identity), group).add(feed)
@@ -154,6 +156,9 @@ class Groups:
 
     def _build_terms(self) -> list[Term]:
         terms: list[tuple[list[Atom], Term]] = []
+        watched = self._find_watched_spans()
+        for name in watched:
+            self._start_keys.setdefault(name, [])
         for instruction in self._plan.instructions:
             groups = [
                 (group_id, *group.term)
@@ -161,9 +166,27 @@ class Groups:
                 if group.identity.route_index == instruction.route_index
             ]
             step = self._span_step(instruction.route_index)
+            span = self._plan.routes[instruction.route_index].span
+            if span in watched:
+                step = Atom("watched"), step, watched[span]
             if groups or step != ABSENT:
                 terms.append((instruction.remote_name, (step, groups)))
         return self._plan.span_rules.add_to(terms, may_hold=False)
+
+    def _find_watched_spans(self) -> dict[str, list[Atom]]:
+        """Return the spans that count as failed if their process dies, and their exception events.
+
+        These are whole requests, which have an `inner` span. Counting the others would report a
+        client's disconnect as an exception in the application.
+        """
+        watched = {}
+        for group in self.all:
+            index = group.identity.route_index
+            route = self._plan.routes[index]
+            span = self._plan.spans.get(route.span or "")
+            if route.kind == "exception" and span is not None and span.erlang.inner:
+                watched[span.name] = self._plan.instructions[index].remote_name
+        return watched
 
     def _span_step(self, route_index: int) -> Term:
         """Return whether the tap saves a span's tags at this event, restores them, or neither."""

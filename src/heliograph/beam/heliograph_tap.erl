@@ -16,6 +16,7 @@
 %% the observer by several minutes, so that the next observer can continue the same totals.
 %%
 %% Some libraries skip or repeat a span's end event. Both handlers first balance such spans, by the same rules.
+%% A killed process can't do that, so the relay reports its exit to the keeper, which counts its open request.
 %%
 %% Nodes load the precompiled `heliograph_tap.beam`. After any change to this file, rebuild it with:
 %%   python -m tests.beam.compile_tap
@@ -69,6 +70,8 @@
 %% The position of the modification time in a row of the metrics table.
 -define(MODIFIED_AT, 2).
 -define(ROWS_PER_MESSAGE, 200).
+%% The modification time of a row that describes an open span. It is too early for any observer to fetch.
+-define(OPEN_SPAN, -(1 bsl 63)).
 
 %% The batching delay in milliseconds. A message costs both sides more than an event does, and evicts the
 %% application's data from the CPU cache. If the node is killed, the pending batch is lost.
@@ -569,11 +572,23 @@ count(Event, Measurements, Metadata, {Plan, _, Keeper} = Config) ->
 
 aggregate({Step, Groups}, Measurements, Metadata, {Plan, Table, _}) ->
     try
-        StartValues = track_span(Step, Plan, Metadata),
+        StartValues = track_span(Step, Plan, Metadata, Table),
         [record_group(Group, Measurements, Metadata, StartValues, Table) || Group <- Groups]
     catch
         _:_ -> true = is_integer(ets:info(Table, size)) % crash, and so detach, if the table is gone
     end.
+
+%% A watched span also has a row while it is open, which outlives a process that is killed.
+track_span({watched, {start, _, _} = Step, ExceptionEvent}, Plan, Metadata, Table) ->
+    track_span(Step, Plan, Metadata),
+    [{_, _, Values} | _] = get(heliograph),
+    ets:insert(Table, {self(), ?OPEN_SPAN, ExceptionEvent, erlang:monotonic_time(), Values}),
+    [];
+track_span({watched, Step, _}, Plan, Metadata, Table) ->
+    ets:delete(Table, self()),
+    track_span(Step, Plan, Metadata);
+track_span(Step, Plan, Metadata, _) ->
+    track_span(Step, Plan, Metadata).
 
 %% An end event may omit metadata of its start event, so the tag values are saved in the process dictionary.
 %% Each entry names its plan, because the handlers of several observers may save different fields of one span.
@@ -880,6 +895,7 @@ relay_loop(#relay{observer = Observer, credit = Credit} = Relay) ->
         {nodedown, _} ->
             Relay;
         {'DOWN', _, _, Pid, Reason} ->
+            [Keeper ! {crashed, Pid, erlang:monotonic_time(), Reason} || Reason =/= normal, Keeper <- keepers()],
             relay_loop(send_notes(untrack_exited_process(Pid, Reason), Relay));
         check ->
             relay_loop(check_relay(Relay));
@@ -1040,9 +1056,7 @@ run_keeper(Starter, Plan, Events) ->
     Table = ets:new(heliograph, [public, {write_concurrency, true}]),
     Handler = attach(fun heliograph_tap:count/4, Events, {Plan, Table, self()}),
     % Keepers for other catalogs are probably obsolete if no observer has polled them recently.
-    Handlers = telemetry:list_handlers(?MARKER_EVENT),
-    Keepers = [Keeper || #{config := {_, _, Keeper}, id := {heliograph, Keeper}} <- Handlers],
-    [Keeper ! unneeded || Keeper <- Keepers, Keeper =/= self()],
+    [Keeper ! unneeded || Keeper <- keepers(), Keeper =/= self()],
     monitor(process, telemetry_handler_table),
     Starter ! {self(), counting},
     keeper_loop(#keeper{
@@ -1051,6 +1065,8 @@ run_keeper(Starter, Plan, Events) ->
         started_at = erlang:system_time(),
         polled_at = erlang:monotonic_time(second)
     }).
+
+keepers() -> [Keeper || #{config := {_, _, Keeper}, id := {heliograph, Keeper}} <- tap_handlers()].
 
 keeper_loop(#keeper{} = Keeper) ->
     receive
@@ -1064,7 +1080,14 @@ keeper_loop(#keeper{} = Keeper) ->
         {exported, Rows} -> % a delta exporter's checkpoint, from which the next exporter continues
             ets:insert(Keeper#keeper.table, Rows),
             keeper_loop(Keeper);
+        {crashed, Pid, Time, Reason} ->
+            [catch count_crash(Row, Time, Reason, Keeper) || Row <- ets:take(Keeper#keeper.table, Pid)],
+            keeper_loop(Keeper);
+        {forget, Pids} ->
+            [ets:delete(Keeper#keeper.table, Pid) || Pid <- Pids],
+            keeper_loop(Keeper);
         check ->
+            forget_exited_later(Keeper),
             case idle_seconds(Keeper) < ?RETENTION_S of
                 true -> keeper_loop(check_keeper(Keeper));
                 false -> stop_keeper(Keeper)
@@ -1077,6 +1100,18 @@ keeper_loop(#keeper{} = Keeper) ->
         _ ->
             keeper_loop(Keeper)
     end.
+
+%% Counts a watched span as failed. Its row was taken, so the reports of several relays count it only once.
+count_crash({_, _, Event, StartedAt, Values}, Time, Reason, #keeper{table = Table, handler = Handler}) ->
+    {Plan, _, _} = Handler#handler.config,
+    #{Event := {balanced, _, {_, Groups}}} = persistent_term:get(Plan),
+    Metadata = #{kind => exit, reason => Reason},
+    [record_group(Group, #{duration => Time - StartedAt}, Metadata, Values, Table) || Group <- Groups].
+
+%% Deletes the open spans of exited processes, once a relay has had the time to report a crash.
+forget_exited_later(#keeper{table = Table}) ->
+    Pids = ets:select(Table, [{{'$1', ?OPEN_SPAN, '_', '_', '_'}, [], ['$1']}]),
+    erlang:send_after(?CHECK_INTERVAL_MS, self(), {forget, [Pid || Pid <- Pids, not is_process_alive(Pid)]}).
 
 idle_seconds(#keeper{polled_at = PolledAt}) -> erlang:monotonic_time(second) - PolledAt.
 
