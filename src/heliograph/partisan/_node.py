@@ -85,6 +85,7 @@ else:
     defer_import(globals(), "heliograph.poller", "Poller")
 
 
+_DEFAULT_LISTEN = "127.0.0.1:0"
 _WORKER_REDIAL_INTERVAL_S = 86_400.0  # rare, because discovery reconnects to the live workers
 _MEMBER_CHANGES = frozenset({PeerJoined, PeerLeft, PeerUp, PeerDown, NeighborUp, NeighborDown})
 _REACHABILITY_CHANGES = _MEMBER_CHANGES | {ChannelUp, LeftCluster}
@@ -133,8 +134,9 @@ class Node:
         workers: A local directory through which the worker processes of one server find each
             other. Each node's name gets a unique number, so `web@host` becomes `web-1@host`.
             Entering the node waits until it is connected to the running workers. Without
-            `discovery`, the manager defaults to `Static`. The directory must not be deleted
-            while workers run. Not available on Windows.
+            `discovery`, the manager defaults to `Static`. Unless you set discovery, a manager,
+            addresses or access control, the workers use a secret from the directory. It must not
+            be deleted while workers run. Not available on Windows.
         trace: What carries the trace context and baggage to other heliograph nodes. By default,
             calls and requests do. True also traces messages and broadcasts, with a span for each,
             and False sends no context.
@@ -165,7 +167,7 @@ class Node:
         self,
         name: str,
         *,
-        listen: str | Sequence[str] = "127.0.0.1:0",
+        listen: str | Sequence[str] = _DEFAULT_LISTEN,
         advertise: str | Sequence[str] = (),
         channels: Iterable[Channel] = (),
         secret: str | bytes | Sequence[str | bytes] | None = None,
@@ -214,6 +216,11 @@ class Node:
             raise ValueError("listen is empty: specify at least one host:port address")
         for address in as_tuple(advertise):
             parse_address(address, min_port=1)
+        keyring = load_keyring(secret)
+        # With any of these settings, other processes may be meant to connect.
+        has_defaults = listen == _DEFAULT_LISTEN and not (keyring or tls or admission or advertise)
+        if self._workers is not None and only_joins_workers and has_defaults:
+            keyring = load_keyring(self._workers.secret, f"the secret in {workers}")
         config = protocol or ProtocolConfig()
         rng = rng or random.SystemRandom()
         self._setup = Setup(
@@ -229,7 +236,7 @@ class Node:
             faults=faults,
             manager=self.manager,
             random=rng,
-            keyring=load_keyring(secret),
+            keyring=keyring,
         )
         self._watchers = Watchers()
         self._reporter = EventReporter(name, self._watchers)

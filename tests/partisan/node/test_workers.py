@@ -20,10 +20,12 @@ from websockets.sync.client import connect
 from heliograph.partisan import (
     FullMesh,
     HyParView,
+    JoinError,
     ListenError,
     Node,
     NodeClosedError,
     ProtocolConfig,
+    Static,
     UnknownNodeError,
 )
 from heliograph.partisan.discovery import ListSource
@@ -201,6 +203,31 @@ async def test_workers_emit_no_discovery_events(tmp_path, telemetry_events):
 
     assert not telemetry_events.named("partisan.discovery.attempt.start")
     assert not telemetry_events.named("partisan.discovery.contact.start")
+
+
+@pytest.mark.security
+@virtual_time
+async def test_process_outside_the_directory_cannot_join(tmp_path):
+    async with Cluster(protocol=ProtocolConfig()) as nodes:
+        workers = [await nodes.start("web", workers=tmp_path) for _ in range(2)]
+        await wait_until_connected(workers)
+        visitor = await nodes.start("visitor", manager=Static([]))
+
+        with pytest.raises(JoinError, match="secret"):
+            await visitor.join(workers[0].name, workers[0].listen_addrs)
+    assert {path.stat().st_mode & 0o077 for path in tmp_path.iterdir()} == {0}
+
+
+@pytest.mark.medium
+@virtual_time
+async def test_worker_joins_running_workers_that_have_no_secret(tmp_path):
+    async with Cluster(workers=tmp_path, protocol=ProtocolConfig()) as nodes:
+        earlier = await nodes.start("web", manager=Static([]))
+        (tmp_path / "web@127.0.0.1.secret").unlink()  # as with a worker of 0.12.0
+
+        later = await nodes.start("web")
+
+        assert {member.name for member in later.members()} == {earlier.name, later.name}
 
 
 def test_unusable_directory_is_an_error(tmp_path):

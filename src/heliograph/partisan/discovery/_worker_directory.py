@@ -4,13 +4,17 @@
 Each worker locks the first free file of the form `web-1@host`, `web-2@host` and so on, takes that
 name, and writes its address into the file. The kernel releases the lock however the process exits,
 so the locked files are exactly the live workers, and nothing has to be cleaned up.
+
+The first worker also writes a random secret, which keeps out processes that can't read the file.
 """
 
 from __future__ import annotations
 
 import os
+import secrets
 import sys
 import weakref
+from collections.abc import Iterator
 from itertools import count
 from pathlib import Path
 from typing import Final
@@ -31,6 +35,7 @@ class WorkerDirectory(Source):
 
     Attributes:
         name: The node name with this worker's number.
+        secret: The key that the workers share, or None if running workers predate it.
 
     Raises:
         ListenError: The directory can't be used.
@@ -46,13 +51,22 @@ class WorkerDirectory(Source):
         self._prefix, _, self._host = name.partition("@")
         try:
             self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-            claimed, self._file = self._claim_name()
+            descriptor = os.open(self._directory / f"{name}.secret", _CLAIM_FLAGS, 0o600)
+            # The lock lasts until the name is claimed, so that the next worker sees this one.
+            with os.fdopen(descriptor, "r+b") as file:
+                _lock(descriptor, exclusive=True, wait=True)
+                secret = file.read()
+                if not secret and all(address is None for _, address in self._read_workers()):
+                    secret = secrets.token_hex().encode()
+                    file.write(secret)
+                claimed, self._file = self._claim_name()
         except OSError as error:
             raise ListenError(
                 f"{name} cannot use {directory} for its workers: {reason_of(error)}; choose a"
                 " local directory that all workers can write to"
             ) from error
         self.name: str = claimed
+        self.secret: bytes | None = secret or None
         self._close_file = weakref.finalize(self, os.close, self._file)
         self._pid = os.getpid()
         self._exited_at: dict[str, float] = {}
@@ -107,11 +121,7 @@ class WorkerDirectory(Source):
     async def find(self) -> list[Found]:
         self._changed = anyio.Event()
         workers = []
-        for name in map(self._name_of, count(1)):
-            try:
-                address = _read_address(self._directory / name)
-            except OSError:  # files are never deleted, so the first missing one ends the list
-                break
+        for name, address in self._read_workers():
             if address is None:
                 self._exited_at.setdefault(name, anyio.current_time())
             else:
@@ -119,6 +129,15 @@ class WorkerDirectory(Source):
             if address:
                 workers.append(Found(address, name))
         return workers
+
+    def _read_workers(self) -> Iterator[tuple[str, str | None]]:
+        """Yield each name that was ever claimed, with the result of `_read_address`."""
+        for name in map(self._name_of, count(1)):
+            try:
+                address = _read_address(self._directory / name)
+            except OSError:  # files are never deleted, so the first missing one ends the list
+                return
+            yield name, address
 
     def is_vacant(self, name: str, seconds: float) -> bool:
         """Return whether a worker exited at least `seconds` ago and has not been replaced."""
@@ -134,12 +153,13 @@ class WorkerDirectory(Source):
             self._changed.set()
 
 
-def _lock(file: int, *, exclusive: bool) -> None:
-    """Lock a file, or raise `BlockingIOError` if it is locked already."""
+def _lock(file: int, *, exclusive: bool, wait: bool = False) -> None:
+    """Lock a file. Without `wait`, raise `BlockingIOError` if it is locked already."""
     if sys.platform != "win32":
         import fcntl
 
-        fcntl.flock(file, (fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH) | fcntl.LOCK_NB)
+        operation = fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH
+        fcntl.flock(file, operation if wait else operation | fcntl.LOCK_NB)
 
 
 def _read_address(path: Path) -> str | None:
