@@ -238,7 +238,6 @@ class DeliveryOracle:
             for message in self.messages
             if message.to is None and node in message.read_by
             if previous in message.read_by or previous is message.sender
-            if not self._follows_unread(message, previous, node)
             if not self._was_read_after_leaving(message, previous)
         ]
 
@@ -249,16 +248,6 @@ class DeliveryOracle:
         leave, _exit = node.shutdowns[-2:]
         is_late = message.arrived[node] > leave.started_at
         return is_late or message.read_by[node] > leave.drains_until
-
-    def _follows_unread(self, message, previous, replacement):
-        """Return whether a broadcast was read out of order, after the point of resumption."""
-        return any(
-            earlier.to is None
-            and earlier.sender is message.sender is not previous
-            and previous not in earlier.read_by
-            and replacement in earlier.read_by
-            for earlier in self.messages[: message.number]
-        )
 
     def _may_vouch_for(self, sender, receiver):
         """Return whether a peer that lost a sender may tell a new node not to wait for it."""

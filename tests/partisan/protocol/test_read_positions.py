@@ -9,6 +9,7 @@ from heliograph.partisan._protocol import read_positions
 from heliograph.partisan._protocol.broadcast_ids import (
     DEFAULT_POSITION,
     POSITION,
+    READ_RANGE,
     Stamp,
     parse_position,
 )
@@ -23,6 +24,43 @@ DEFAULT = Stamp(DEFAULT_POSITION, b"reader", began=100, sequence=1, sent=0, prev
 
 def position(sequence, sender=b"sender"):
     return Stamp(POSITION, sender, began=1, sequence=sequence, sent=0, previous=0)
+
+
+def read_range(first, last):
+    return position(first)._replace(kind=READ_RANGE, previous=last)
+
+
+def test_messages_in_a_range_have_been_seen():
+    positions = ReadPositions()
+    for stamp in (position(2), read_range(3, 4), read_range(7, 7), DEFAULT):
+        positions.advance(CHAT, parse_position(stamp.pack()))
+
+    seen = [number for number in range(1, 9) if positions.has_seen(CHAT, position(number))]
+    assert seen == [1, 3, 4, 7]
+    assert not positions.has_seen(NEWS, position(3))
+    assert not positions.has_seen(CHAT, position(3, sender=b"others"))
+
+
+def test_repeated_ranges_and_those_beyond_the_limit_are_ignored(monkeypatch):
+    monkeypatch.setattr(read_positions, "_MAX_READ_RANGES", 2)
+    positions = ReadPositions()
+    for first in (3, 3, 5, 7):
+        positions.add(CHAT, read_range(first, first))
+
+    assert list(positions) == [(CHAT, read_range(3, 3)), (CHAT, read_range(5, 5))]
+
+
+def test_only_ranges_beyond_the_new_position_are_inherited():
+    previous = ReadPositions()
+    previous.add(CHAT, read_range(3, 4))
+    previous.add(CHAT, read_range(7, 8))
+    positions = ReadPositions()
+    positions.add(CHAT, position(6))
+    positions.add(CHAT, DEFAULT)
+
+    positions.inherit(previous)
+
+    assert [stamp for _, stamp in positions] == [read_range(7, 8), position(6), DEFAULT]
 
 
 def test_position_before_the_first_message_is_invalid():

@@ -9,7 +9,8 @@ message   "hgm" | incarnation, 6 bytes | began | sequence | sent | previous | tr
 evicted   "hge" | the same fields
 position  "hgp" | the same fields
 default   "hgd" | the same fields
-returned  "hg<" | a position or a default, which a neighbor hands to the replacement
+range     "hgs" | the same fields; `sequence` to `previous` were read out of order
+returned  "hg<" | a position, a default or a range, which a neighbor hands to the replacement
 request   "hgr" | incarnation, 6 bytes | began | first | last | since
 ```
 
@@ -19,7 +20,7 @@ identify a stream: the messages of one sender on one topic.
 No message has an ID of the other kinds, so other nodes ignore them. An `evicted` ID is announced
 to a neighbor that was disconnected when the message was sent, if the message is no longer cached. A
 `request` ID is grafted to make a neighbor announce a range of messages. An exiting node sends
-`position` and `default` IDs in `ignored_i_have` messages; see `read_positions`.
+`position`, `default` and `range` IDs in `ignored_i_have` messages; see `read_positions`.
 
 A node that knows of a message but hasn't received it announces a hint: the message's ID with `?` as
 its trace context. The real ID would make a neighbor that has the message stop announcing it.
@@ -36,6 +37,7 @@ MESSAGE: Final = b"hgm"
 EVICTED: Final = b"hge"
 POSITION: Final = b"hgp"
 DEFAULT_POSITION: Final = b"hgd"
+READ_RANGE: Final = b"hgs"
 RETURNED: Final = b"hg<"
 _REQUEST: Final = b"hgr"
 _LAYOUT: Final = Struct(">3s6sqqqq")
@@ -102,7 +104,8 @@ def parse_stamp(message_id: Term) -> Stamp | None:
 
 def parse_position(message_id: Term) -> Stamp | None:
     """Parse the ID of an `ignored_i_have`. Return None if it refers to a message."""
-    if type(message_id) is bytes and _has_layout(message_id, (POSITION, DEFAULT_POSITION)):
+    kinds = POSITION, DEFAULT_POSITION, READ_RANGE
+    if type(message_id) is bytes and _has_layout(message_id, kinds):
         stamp = Stamp._make(_LAYOUT.unpack_from(message_id))
         if stamp.sequence > 0:
             return stamp

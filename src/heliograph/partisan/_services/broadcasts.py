@@ -3,8 +3,9 @@
 
 from __future__ import annotations
 
-from collections import Counter
-from itertools import chain
+from collections import Counter, defaultdict
+from itertools import chain, pairwise
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from weakref import WeakSet
 
@@ -17,8 +18,10 @@ from heliograph.partisan._local.recently_closed import RecentlyClosed
 from heliograph.partisan._protocol import inputs
 from heliograph.partisan._protocol.broadcast_handlers import BroadcastHandler, Heartbeats
 from heliograph.partisan._protocol.broadcast_ids import (
+    DEFAULT_POSITION,
     MAX_CONTEXT_BYTES,
     POSITION,
+    READ_RANGE,
     Stamp,
     context_of,
 )
@@ -55,6 +58,7 @@ class _ClosedTopic(NamedTuple):
 
     inboxes: list[TopicInbox]
     positions: ReadPositions
+    snapshot: Snapshot
 
 
 class Broadcasts(Listener):
@@ -186,7 +190,8 @@ class Broadcasts(Listener):
         elif inbox.since < topics.config.retention:  # an inbox that opens later only gets a gap
             missed -= len(entries)
             for entry in entries:
-                self._put(inbox, entry.encoded, entry.id, entry.stamp)
+                if not (entry.stamp and topics.predecessor.has_seen(name, entry.stamp)):
+                    self._put(inbox, entry.encoded, entry.id, entry.stamp)
         if missed:
             inbox.count_missed(missed, _first_unread(topics.predecessor, name, snapshot))
             self._reporter.gap(name, missed)
@@ -208,13 +213,16 @@ class Broadcasts(Listener):
     def _remember_closed(self, topic: Atom, inboxes: list[TopicInbox]) -> None:
         if self._runtime is not None:
             positions = self._trees.topics.positions(topic, _count_resumable(inboxes))
-            self._closed_topics.add(topic, _ClosedTopic(inboxes.copy(), positions))
+            state = self._trees.topics.get(topic)
+            snapshot = {} if state is None else state.snapshot()
+            self._closed_topics.add(topic, _ClosedTopic(inboxes.copy(), positions, snapshot))
 
     def _remember_closed_early(self, topic: Atom, remaining: list[TopicInbox]) -> None:
         (inbox,) = set(self._inboxes[topic]).difference(remaining)
         if inbox.replays is not False:
             positions = self._trees.topics.positions(topic, _count_resumable(remaining) + 1)
-            self._closed_early.add(_slot_key(topic, remaining), _ClosedTopic([inbox], positions))
+            closed_topic = _ClosedTopic([inbox], positions, snapshot={})
+            self._closed_early.add(_slot_key(topic, remaining), closed_topic)
 
     def recent_inboxes(self) -> list[Inbox]:
         """Return the open inboxes, and the closed ones that the application may still read."""
@@ -243,6 +251,10 @@ class Broadcasts(Listener):
                 topic = name_to_atom(inbox.name)
                 for stamp in inbox.unread_stamps():
                     positions.add(topic, stamp._replace(kind=POSITION))
+        closed_early = {closed.inboxes[0].name for closed in self._closed_early.values()}
+        for closed_topic in self._closed_topics.values():
+            if closed_topic.inboxes[0].name not in closed_early:
+                _add_read_ranges(positions, closed_topic)
         self._pass_on_positions(positions)
         return positions
 
@@ -255,7 +267,7 @@ class Broadcasts(Listener):
         for topic, stamp in topics.predecessor:
             if positions.has_topic(topic) or self._resumed_counts[topic]:
                 continue
-            if stamp.kind == POSITION:
+            if stamp.kind != DEFAULT_POSITION:
                 positions.add(topic, stamp)
             else:  # a default names the node whose own messages are not unread
                 positions.add(topic, stamp._replace(incarnation=topics.incarnation))
@@ -396,6 +408,25 @@ def _first_unread(positions: ReadPositions, topic: Atom, snapshot: Snapshot) -> 
         for progress in snapshot.values()
         if (first := positions.first_unread(topic, progress.head))
     ]
+
+
+def _add_read_ranges(positions: ReadPositions, closed: _ClosedTopic) -> None:
+    """Add the messages beyond each stream's position that all subscriptions have read."""
+    if any(inbox.overflow != "wait" or (inbox.dropped and len(inbox)) for inbox in closed.inboxes):
+        return  # a message that has arrived and isn't in the inbox may not have been read
+    topic = name_to_atom(closed.inboxes[0].name)
+    unread = defaultdict(list)
+    for inbox in closed.inboxes:
+        for stamp in inbox.unread_stamps():
+            unread[stamp.incarnation, stamp.began].append(range(stamp.sequence, stamp.sequence + 1))
+    for stream, (head, holes) in closed.snapshot.items():
+        unsent = range(head.sequence + 1, head.sequence + 2)
+        gaps = sorted([*holes, *unread[stream], unsent], key=attrgetter("start"))
+        first_unread = positions.first_unread(topic, head) or 0
+        for before, after in pairwise(gaps):
+            if first_unread < before.stop < after.start:
+                stamp = Stamp(READ_RANGE, *stream, before.stop, head.sent, after.start - 1)
+                positions.add(topic, stamp)
 
 
 def _encode_context() -> bytes:
