@@ -8,12 +8,17 @@ import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import CoroutineType
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from heliograph import EMPTY, Event
 from heliograph._argument_checks import COROUTINE, code_flags
+from heliograph._util.gauge_owners import GaugeOwner
 from heliograph._util.public_classes import set_module
 from heliograph.poller._per_process import PerProcess
+
+FAILURES_UNTIL_STALE: Final = 3
+"""Consecutive failures that end a measurement's gauges. A single timeout is typical of an overload,
+during which a gap would resolve alerts."""
 
 _Pair: TypeAlias = tuple[Mapping[str, Any], Mapping[str, Any]]
 Measured: TypeAlias = Mapping[str, Any] | _Pair | Sequence[Mapping[str, Any] | _Pair] | None
@@ -78,7 +83,12 @@ class Measurement:
     is_async: bool = field(init=False)
     busy: PerProcess[ResultFuture] = field(default_factory=PerProcess)
     """The future of the call in progress. Claiming it keeps calls from overlapping."""
-    last_run_failed: bool = False
+    consecutive_failures: int = 0
+    results: GaugeOwner = field(default_factory=GaugeOwner)
+    """Owns the gauges that the function's results have set."""
+    last_success: GaugeOwner = field(default_factory=GaugeOwner)
+    """Owns those that the last successful call has set itself. A failed call's gauges never end,
+    because they may report that failure."""
 
     def __post_init__(self) -> None:
         self.is_async = bool(code_flags(self.measure) & COROUTINE)
@@ -104,10 +114,18 @@ class Measurement:
             pairs = [self._to_pair(item) for item in items]
         except TypeError as failure:
             return failure
-        for measurements, metadata in pairs:
-            merged = {**self.metadata, **metadata} if metadata else self.metadata
-            self.event.execute(measurements, merged)
+        with self.results.claiming(self.event.name):
+            for measurements, metadata in pairs:
+                merged = {**self.metadata, **metadata} if metadata else self.metadata
+                self.event.execute(measurements, merged)
         return None
+
+    def count_failure(self) -> None:
+        """Count a failed or skipped run, and end the gauges once they are stale."""
+        self.consecutive_failures += 1
+        if self.consecutive_failures == FAILURES_UNTIL_STALE or self.on_failure == "remove":
+            self.results.end_series()
+            self.last_success.end_series()
 
     def _to_pair(self, item: object) -> _Pair:
         """Return the measurements and metadata of one event in a result."""

@@ -25,6 +25,7 @@ from heliograph._argument_checks import EventHandle, accepts_arguments, check_na
 from heliograph._core.policy import record
 from heliograph._core.spans import stacktrace
 from heliograph._util.forks.threads import BackgroundThread
+from heliograph._util.gauge_owners import GaugeOwner
 from heliograph._util.greenlet_loop import new_event_loop
 from heliograph._util.public_classes import set_module
 from heliograph.events import (
@@ -37,6 +38,7 @@ from heliograph.events import (
 )
 from heliograph.poller._fork_guard import begin_run
 from heliograph.poller._measurements import (
+    FAILURES_UNTIL_STALE,
     Measure,
     Measurement,
     MeasurementInfo,
@@ -68,6 +70,9 @@ class Poller:
     times out also emits `heliograph.poller.failure`. The exception is a run that is in progress
     when the poller stops: a coroutine is canceled, a function's result is discarded, and nothing
     is emitted.
+
+    After three consecutive failures, the gauge series that a measurement has set end, until it
+    succeeds again. A run that is skipped because a call still hangs counts as a failure.
 
     A fork waits up to 2.5 seconds for the runs that are in progress in other threads, because the
     child could never acquire a lock that one of them holds. The poller doesn't run in the child.
@@ -424,9 +429,18 @@ class Poller:
             await self._run_once(measurement, session)
             result_future = measurement.busy.get()
             if result_future in session.calls:  # the call timed out but is still running
-                await clock.wait(None, result_future)
+                await self._wait_for_overdue_call(measurement, result_future)
             ready = clock.now() + MIN_RUN_GAP_NS
             due = max(ready, schedule.next(ready))
+
+    async def _wait_for_overdue_call(self, measurement: Measurement, call: ResultFuture) -> None:
+        """Wait for a call that has timed out. The runs that are skipped meanwhile are failures."""
+        while 0 < measurement.consecutive_failures < FAILURES_UNTIL_STALE:
+            await self._clock.wait(self._clock.now() + measurement.period_ns, call)
+            if call.done():
+                return
+            measurement.count_failure()
+        await self._clock.wait(None, call)
 
     async def _run_once(self, measurement: Measurement, session: Session) -> Outcome | None:
         """Run a measurement and return the outcome, or None if it was busy or was removed."""
@@ -435,11 +449,15 @@ class Poller:
         run = await begin_run(measurement.name, is_async=measurement.is_async)
         if not measurement.busy.claim(result_future):
             run.end()
+            if measurement.consecutive_failures:  # the call that timed out is still running
+                measurement.count_failure()
             return None
         started = clock.now()
-        call = session.start_call(measurement, result_future, run)
         timeout_ns = measurement.timeout_ns
-        await clock.wait(None if timeout_ns is None else started + timeout_ns, result_future)
+        gauge_owner = GaugeOwner()
+        with gauge_owner.claiming(measurement.event.name):
+            call = session.start_call(measurement, result_future, run)
+            await clock.wait(None if timeout_ns is None else started + timeout_ns, result_future)
         duration = clock.now() - started
         if not self._is_registered(measurement):
             call.cancel()
@@ -465,9 +483,12 @@ class Poller:
             self._measurement_event.execute(
                 {"duration": duration}, {"name": measurement.name, "outcome": outcome}
             )
-        if failure is not None:
+        if failure is None:
+            measurement.consecutive_failures = 0
+            measurement.last_success = gauge_owner
+        else:
             self._handle_failure(measurement, failure)
-        measurement.last_run_failed = failure is not None
+            measurement.count_failure()
         return outcome
 
     def _handle_failure(self, measurement: Measurement, failure: BaseException) -> None:
@@ -488,7 +509,7 @@ class Poller:
                 metadata["event_name"] = event
             self._failure_event.execute({"count": 1}, metadata)
         # Only the first of several consecutive failures is logged.
-        if policy == "remove" or not measurement.last_run_failed:
+        if policy == "remove" or not measurement.consecutive_failures:
             redacted = event in self._telemetry.class_only or record.policy.hides_messages(event)
             _log.error(
                 "measurement %r failed%s; %s",

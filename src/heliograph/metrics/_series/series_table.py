@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from heliograph._core import spans
 from heliograph._core.policy import record as policy_record
 from heliograph._secret_patterns.urls import redacted_urls
+from heliograph._util.gauge_owners import GaugeOwner, current_owner, gauge_tables
 from heliograph.catalog._mapping.outcome import find_failure
 from heliograph.catalog._model import ERROR_TYPE
 from heliograph.catalog._redaction.bound_rules import redact_url_fields
@@ -159,6 +160,12 @@ class Table:
         self.past: AccumulatedDeltas | None = None
         self.on_unshared_row: Callable[[], None] | None = None
         """Called for each new row, unless the table is shared with other workers."""
+        self._owners: dict[tuple[Any, ...], dict[Aggregator, GaugeOwner | None]] = {}
+        """Who has set the gauges of some rows. These aren't `known`, so every update is noticed."""
+        instruments = {metric.instrument for metric in definitions}
+        self._has_gauges = bool(definition.events) and "last_value" in instruments
+        if self._has_gauges:
+            gauge_tables.add(self)
 
     # -- Rows; the caller holds the lock ----------------------------------------------------------
 
@@ -176,7 +183,19 @@ class Table:
                 return self.get_overflow_row()
             row = self._insert(key, self._create_row(self.attributes(key)))
         self.known.add(key, row)
+        if self._has_gauges:
+            self._note_owner(key, self.aggregators)
         return row
+
+    def _note_owner(self, key: tuple[Any, ...], aggregators: Iterable[Aggregator]) -> None:
+        owner = current_owner()
+        if key not in self.rows or (owner is None and key not in self._owners):
+            return
+        with self.known.withdraw([key]):
+            owners = self._owners.setdefault(key, {})
+            owners.update(dict.fromkeys(aggregators, owner))
+            if not any(owners.values()):
+                del self._owners[key]
 
     def _adopt_rows(self) -> None:
         """Adopt the rows of the previous worker in this slot."""
@@ -328,32 +347,62 @@ class Table:
         if not tags:
             return
         with self.lock:
-            mirror = self.mirror if aggregator.lasting else None
-            if mirror is not None:
-                stored = mirror.list_series(aggregator.definition)
+            if self.mirror is not None and aggregator.lasting:
+                stored = self.mirror.list_series(aggregator.definition)
                 required = tags_of(tags, values).items()
                 self._add_rows([series for series in stored if required <= series.items()])
                 if any(OVERFLOW in series for series in stored):
                     self._adopt_rows()
                     self.overflow = self.overflow or self._create_row({OVERFLOW: True})
             keys = self._select_keys(tags, values)
-            rows = [self.rows[key] for key in keys]
-            if self.overflow is not None:
-                rows.append(self.overflow)
-            self._note_measured(aggregator, rows)
-            forward_end = aggregator.prepare_end(rows)
-            with self.known.withdraw(keys):
-                if mirror is None:
-                    for key in keys:
-                        self._end_series(key, aggregator)
-                    self._end_overflow(aggregator)
-                else:
-                    # A worker can only write to its own slot, so it stores a tombstone there: NaN
-                    # with the current time, which supersedes the earlier values of all workers.
-                    for row in rows:
-                        row.numbers[aggregator.own] = aggregator.blank()
-                        aggregator.write(row.cells, [nan, spans.wall_clock()])
+            tombstone = [nan, spans.wall_clock()]
+            forward_end = self._end_gauges(aggregator, keys, tombstone, overflow=self.overflow)
         self._forward_end(aggregator, forward_end)
+
+    def watch(self, event: str) -> None:
+        """Make the next update of each row pass through `find`, if this event updates the table."""
+        if event in self.definition.events:
+            with self.lock, self.known.withdraw():
+                pass
+
+    def end_owned(self, owner: GaugeOwner) -> None:
+        """Remove the series of last values that this owner was the last to set."""
+        for aggregator in self.aggregators:
+            if aggregator.definition.instrument != "last_value":
+                continue
+            with self.lock:
+                owned = self._owners.copy().items()
+                keys = {key for key, owners in owned if owners.get(aggregator) is owner}
+                # The value's timestamp stays, so that another worker's later value still counts.
+                forward_end = self._end_gauges(aggregator, keys, tombstone=[nan])
+            self._forward_end(aggregator, forward_end)
+
+    def _end_gauges(
+        self,
+        aggregator: Aggregator,
+        keys: set[tuple[Any, ...]],
+        tombstone: Sequence[float],
+        overflow: Row | None = None,
+    ) -> Callable[[], object] | None:
+        """Remove series of a last value, and return the argument for `_forward_end`."""
+        rows = [self.rows[key] for key in keys]
+        if overflow is not None:
+            rows.append(overflow)
+        self._note_measured(aggregator, rows)
+        forward_end = aggregator.prepare_end(rows)
+        with self.known.withdraw(keys):
+            if self.mirror is not None and aggregator.lasting:
+                # A worker can only write to its own slot, so it stores a tombstone there: NaN with
+                # a timestamp, which supersedes the earlier values of all workers.
+                for row in rows:
+                    row.numbers[aggregator.own] = aggregator.blank()
+                    aggregator.write(row.cells, tombstone)
+            else:
+                for key in keys:
+                    self._end_series(key, aggregator)
+                if overflow is not None:
+                    self._reset(overflow, aggregator)
+        return forward_end
 
     def expire(self, aggregator: Aggregator, metadata: Mapping[str, Any]) -> tuple[Point, ...]:
         """Remove the series of a total whose tags match the metadata. Return their final points."""
@@ -455,6 +504,7 @@ class Table:
             other.has_observations(row.numbers[other.own]) for other in self.aggregators
         ):
             del self.rows[key]
+            self._owners.pop(key, None)
             for position, keys in self._keys.items():
                 keys[key[position]].discard(key)
                 if not keys[key[position]]:
@@ -512,6 +562,8 @@ class Table:
         with self.lock:
             row = self.place(key, attributes)
             self.update(row, values, span, attributes)
+            if self._has_gauges:
+                self._note_owner(key, [aggregator for aggregator, _ in usable])
         for aggregator, value in usable:
             if invalid:
                 self.skip(aggregator.definition.name, INVALID_TAG)
@@ -730,6 +782,7 @@ class Table:
         """Drop all rows, as in the child of a fork."""
         with self.lock, self.known.withdraw():
             self.rows.clear()
+            self._owners.clear()
             self._keys.clear()
             self.overflow = self.since = self.past = None
             if isinstance(self.definition.measurement, InFlightSpans):
@@ -777,6 +830,7 @@ class Table:
             rows = [*taken.values()]
             for key in taken:
                 self.rows.pop(key, None)
+                self._owners.pop(key, None)
             self._keys.clear()
             if (overflow := self.overflow) is not None:
                 rows.append(overflow)
