@@ -284,6 +284,7 @@ def test_counter_with_a_measurement_is_reported() -> None:
     (finding,) = findings(text)
 
     assert (finding.rule, finding.subject) == ("metric-counter", "shop.order.items")
+    assert finding.level == "error"
     assert "'instrument: sum'" in finding.message
 
 

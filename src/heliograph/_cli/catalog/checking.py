@@ -4,13 +4,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final
 
 import click
 
-from heliograph._cli.catalog.findings import print_finding, strict_option
+from heliograph._cli.catalog.findings import ignore_option, print_finding, strict_option
 from heliograph._cli.catalog.projects import below_option, chosen_projects
 from heliograph._cli.completion import complete_catalog
 from heliograph._cli.exit_codes import ExitCode
@@ -23,16 +23,6 @@ if TYPE_CHECKING:
     from heliograph.catalog._model import Document
 
 _IGNORE_HINT: Final = "--ignore (or `ignore` in pyproject.toml)"
-
-
-def _ignore_option(command: Callable[..., Any]) -> Callable[..., Any]:
-    option = click.option(
-        "--ignore",
-        metavar="RULE[:SUBJECT]",
-        multiple=True,
-        help="Suppress a rule, or one of its findings. May be repeated.",
-    )
-    return option(command)
 
 
 def _is_ignored(
@@ -70,7 +60,7 @@ Examples:
 
 @click.command(epilog=_CHECK_EPILOG)
 @click.argument("catalogs", metavar="[CATALOG]...", nargs=-1, shell_complete=complete_catalog)
-@_ignore_option
+@ignore_option
 @strict_option("Also exit with 1 for warnings.")
 @below_option
 @json_option
@@ -211,7 +201,7 @@ Examples:
     shell_complete=complete_catalog,
     help="Catalog whose events must all be emitted. May be repeated.",
 )
-@_ignore_option
+@ignore_option
 @strict_option("Also exit with 1 for warnings.")
 @below_option
 @json_option

@@ -37,3 +37,14 @@ def print_finding(output: Output, location: str, label: str, message: str) -> No
 
     styled = Text.assemble((location, "bold"), (f"{label}: ", _STYLES.get(label, "cyan")), message)
     output.show(styled)
+
+
+def ignore_option(command: Callable[..., Any]) -> Callable[..., Any]:
+    """Add `--ignore` to a command."""
+    option = click.option(
+        "--ignore",
+        metavar="RULE[:SUBJECT]",
+        multiple=True,
+        help="Suppress a rule, or one of its findings. May be repeated.",
+    )
+    return option(command)

@@ -41,7 +41,8 @@ def emit_files(
     for stale in _stale_registry_files(files):
         output.note(f"{stale} is no longer generated from any catalog; delete it")
     if check:
-        ctx.exit(_compare(output, files))
+        if exit_code := _compare(output, files):
+            ctx.exit(exit_code)
     else:
         _check_safe_to_overwrite(ctx, files)
         _write(output, files)

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from heliograph._cli.catalog.findings import ignore_option
 from heliograph._cli.catalog.generated_files import emit_files, find_stale_files
 from heliograph._cli.catalog.projects import below_option, chosen_projects
 from heliograph._cli.completion import complete_catalog
@@ -104,16 +106,18 @@ def _generator_command(
         licence: str | None = None,
         standalone: bool = False,
         plain: bool = False,
+        ignore: tuple[str, ...] = (),
     ) -> None:
         from heliograph.catalog import _find as find
 
         output_kind = "standalone" if standalone else kind
+        alert_check = _AlertCheck(ignore)
         if catalog is None:
             if target is not None:
                 msg = "--output requires a CATALOG"
                 raise click.UsageError(msg, ctx)
             settings = _require_project(ctx, "or specify a CATALOG")
-            files = _render_project(settings, (output_kind,), licence, plain=plain)
+            files = _render_project(settings, (output_kind,), alert_check, licence, plain=plain)
             if not files:
                 msg = f"specify a CATALOG; no catalog in {settings.file} sets {output_kind!r}"
                 raise click.UsageError(msg, ctx)
@@ -125,8 +129,10 @@ def _generator_command(
             output_kind = "plain_alerts" if plain else output_kind
             files = _render_or_fail(ctx, output_kind, document, target or Path(), licence)
             if kind == "alerts":
-                _warn_about_alerts(document, _find_valid_project())
+                alert_check.report(document, _find_valid_project())
         emit_files(ctx, output, files, check=check, printing=catalog is not None and target is None)
+        if alert_check.has_errors:
+            ctx.exit(ExitCode.FINDINGS)
 
     metavar = "DIR" if kind == "weaver" else "FILE"
     run.__doc__ = f"""{summary}
@@ -167,17 +173,28 @@ def _render_or_fail(
         output_of(ctx).fail(ctx, ExitCode.INVALID, f"{document.file}: {error}")
 
 
-def _warn_about_alerts(document: Document, settings: Project | None) -> None:
-    """Print the linter's findings about alerts. Its errors don't fail the command either."""
-    from heliograph._tools.checks.lint import lint
+@dataclass(slots=True)
+class _AlertCheck:
+    """Prints the linter's findings about alerts, and notes whether any of them is an error."""
 
-    output = output_of(click.get_current_context())
-    ignored = set(settings.ignore if settings is not None else ())
-    for finding in lint(document):
-        is_ignored = finding.rule in ignored or f"{finding.rule}:{finding.subject}" in ignored
-        if finding.rule.startswith("alert-") and finding.level != "info" and not is_ignored:
-            location = finding.where or document.file
-            output.note(f"{location}: warning: {finding.message} [{finding.rule}]")
+    ignore: tuple[str, ...] = ()
+    has_errors: bool = False
+
+    def report(self, document: Document, settings: Project | None) -> None:
+        from heliograph._tools.checks.lint import lint
+
+        ctx = click.get_current_context()
+        try:
+            findings = lint(document, self.ignore)
+        except ValueError as error:
+            raise click.BadParameter(str(error), ctx, param_hint="--ignore") from error
+        ignored = set(settings.ignore if settings is not None else ())
+        for finding in findings:
+            is_ignored = finding.rule in ignored or f"{finding.rule}:{finding.subject}" in ignored
+            if finding.rule.startswith("alert-") and finding.level != "info" and not is_ignored:
+                self.has_errors |= finding.level == "error"
+                heading = f"{finding.where or document.file}: {finding.level}"
+                output_of(ctx).note(f"{heading}: {finding.message} [{finding.rule}]")
 
 
 def _find_valid_project() -> Project | None:
@@ -227,7 +244,11 @@ vmui: click.Command = _generator_command(
     "vmui", "vmui/shop.json", "Generate a dashboard for vmui, the VictoriaMetrics web UI."
 )
 alerts: click.Command = _generator_command(
-    "alerts", "alerts/shop.yaml", "Generate a file of Prometheus alert rules.", _PLAIN
+    "alerts",
+    "alerts/shop.yaml",
+    "Generate a file of Prometheus alert rules. Exit with 1 if one can never fire.",
+    ignore_option,
+    _PLAIN,
 )
 
 
@@ -305,7 +326,7 @@ def generate(ctx: click.Context, check: bool, below: Path | None, output: Output
     files: dict[Path, str] = {}
     text_by_resolved_path: dict[Path, str] = {}
     for settings in projects:
-        rendered = _render_project(settings, KINDS)
+        rendered = _render_project(settings, KINDS, _AlertCheck())
         if settings.schema is not None:
             rendered[settings.schema] = _schema()
         for path, text in rendered.items():
@@ -334,7 +355,12 @@ def _require_project(ctx: click.Context, alternative: str) -> Project:
 
 
 def _render_project(
-    settings: Project, kinds: tuple[str, ...], licence: str | None = None, *, plain: bool = False
+    settings: Project,
+    kinds: tuple[str, ...],
+    alert_check: _AlertCheck,
+    licence: str | None = None,
+    *,
+    plain: bool = False,
 ) -> dict[Path, str]:
     """Render a project's outputs of these kinds. The options override the project's settings."""
     from heliograph.catalog import _find as find
@@ -364,5 +390,5 @@ def _render_project(
                     raise click.UsageError(msg)
                 files.update(rendered)
                 if kind == "alerts":
-                    _warn_about_alerts(document, settings)
+                    alert_check.report(document, settings)
     return files
