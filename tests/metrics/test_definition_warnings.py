@@ -42,10 +42,10 @@ def test_absent_measurement_warns_once(telemetry, caplog, kind, temporality):
 
 @pytest.mark.parametrize("argument", ["measurement", "tags", "tag_values", "keep", "drop"])
 def test_function_that_raises_warns_once_without_the_exception(telemetry, caplog, argument):
-    definition = metrics.counter("shop.orders", event=ORDER_EVENT, **{argument: raise_address})
+    definition = metrics.sum("shop.orders", event=ORDER_EVENT, **{argument: raise_address})
     with metrics.Aggregate([definition], telemetry=telemetry) as aggregate:
         for _ in range(2):
-            telemetry.execute(ORDER_EVENT, {})
+            telemetry.execute(ORDER_EVENT, {"orders": 1})
             aggregate.collect()
 
     (message,) = caplog.messages
@@ -81,7 +81,7 @@ def test_gauge_whose_series_has_ended_does_not_warn(telemetry, caplog):
 @pytest.mark.parametrize(
     "definition",
     [
-        metrics.counter("shop.refunds", event=ORDER_EVENT, measurement="refund"),
+        replace(metrics.counter("shop.refunds", event=ORDER_EVENT), measurement="refund"),
         metrics.sum("shop.refunds", event=ORDER_EVENT, measurement=lambda m: m.get("refund")),
         replace(metrics.sum("shop.refunds", event=ORDER_EVENT), scope=metrics.Scope("shop")),
     ],

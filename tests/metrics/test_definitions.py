@@ -5,7 +5,9 @@ from __future__ import annotations
 
 import inspect
 import operator
+import pickle
 from bisect import bisect_left
+from dataclasses import replace
 from fractions import Fraction
 from typing import Any
 
@@ -30,6 +32,21 @@ def test_name_selects_the_event_and_measurement() -> None:
 def test_event_and_measurement_can_be_explicit() -> None:
     definition = metrics.sum("shop.total", event=["a.b", "c.d"], measurement="amount")
     assert (definition.events, definition.measurement) == (("a.b", "c.d"), "amount")
+
+
+@pytest.mark.parametrize("measurement", ["amount", lambda measurements: measurements["amount"]])
+def test_counter_rejects_a_measurement_and_names_the_alternatives(measurement: Any) -> None:
+    with pytest.raises(metrics.DefinitionError, match=r"metrics\.sum.*keep="):
+        metrics.counter("shop.revenue", event="shop.paid", measurement=measurement)
+
+
+def test_pickled_counter_with_a_measurement_counts_the_events_that_have_it(telemetry) -> None:
+    stored = replace(metrics.counter("shop.payments", event="shop.paid"), measurement="amount")
+    with metrics.Aggregate([pickle.loads(pickle.dumps(stored))], telemetry=telemetry) as aggregate:
+        telemetry.execute("shop.paid", {"amount": 1250})
+        telemetry.execute("shop.paid", {})
+
+    assert aggregate.collect()[0].points[0].value == 1
 
 
 def test_counter_has_no_default_measurement() -> None:

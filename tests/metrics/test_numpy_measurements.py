@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from decimal import Decimal
 
 import numpy as np
@@ -14,7 +15,7 @@ from heliograph.testing import frozen_clock
 
 EVENT = "mill.weighed"
 DEFINITIONS = [
-    metrics.counter("mill.sacks", event=EVENT, measurement="mass"),
+    replace(metrics.counter("mill.sacks", event=EVENT), measurement="mass"),
     metrics.sum("mill.total", event=EVENT, measurement="mass"),
     metrics.gauge("mill.last", event=EVENT, measurement="mass"),
     metrics.histogram("mill.grams", event=EVENT, measurement="mass", buckets=[1, 100]),

@@ -96,7 +96,7 @@ def definitions(**options: Any) -> list[Definition]:
     tags = {"tags": ["x", "y"], **options}
     return [
         metrics.counter("m.counter", event=EVENT, **tags),
-        metrics.counter("m.measured", event=EVENT, measurement="m", **tags),
+        replace(metrics.counter("m.measured", event=EVENT, **tags), measurement="m"),
         metrics.sum("m.sum", event=EVENT, measurement="m", **tags),
         metrics.sum("m.updown", event=EVENT, measurement="n", monotonic=False, **tags),
         metrics.last_value("m.last", event=EVENT, measurement="n", **tags),

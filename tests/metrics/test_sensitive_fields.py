@@ -3,6 +3,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -50,7 +51,7 @@ def test_sensitive_measurement_is_skipped_in_any_order(definitions: Any) -> None
 
 
 def test_counter_of_a_sensitive_measurement_counts_alongside_its_sum() -> None:
-    payments = metrics.counter("payroll.paid.count", measurement="salary")
+    payments = replace(metrics.counter("payroll.paid.count"), measurement="salary")
     assert record_payment(SALARY, payments) == {"payroll.paid.count": ({}, 1)}
 
 

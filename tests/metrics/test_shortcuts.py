@@ -115,14 +115,19 @@ class TestChoice:
         ids=["measurement as tag", "metadata as measurement", "function"],
     )
     def test_call_takes_the_general_path_if_a_metric_needs_the_mappings(self, mill, options):
-        with Aggregate([metrics.counter("runs", event=mill.GROUND, **options)]):
+        with Aggregate([metrics.sum("runs.weight", event=mill.GROUND, **options)]):
             assert "emit" not in generated_calls(lambda: grind(mill))
 
     @pytest.mark.parametrize(
-        "options", [{"measurement": "monotonic_time"}, {"tags": ["telemetry_span_context"]}]
+        "options",
+        [
+            {"measurement": "monotonic_time"},
+            {"tags": (metrics.Tag("telemetry_span_context", "context"),)},
+        ],
     )
     def test_span_takes_the_general_path_if_a_metric_needs_its_final_fields(self, mill, options):
-        with Aggregate([metrics.counter("jobs", event=mill.JOB.stop, **options)]) as aggregate:
+        jobs = replace(metrics.counter("jobs", event=mill.JOB.stop), **options)
+        with Aggregate([jobs]) as aggregate:
             assert "stop" not in generated_calls(lambda: run_job(mill))
 
         assert sum(totals(aggregate).values()) == 3

@@ -74,6 +74,23 @@ def test_duration_without_a_unit_is_unchanged_and_warns(telemetry, caplog, kind,
     assert record(telemetry, definition, TWENTY_MS) == 20_000_000
 
 
+@pytest.mark.parametrize("event", [GRIND, "mill.grind.stop"])
+def test_histogram_without_a_unit_has_buckets_in_nanoseconds(event):
+    definition = metrics.histogram("mill.grind.duration", event=event)
+    in_nanoseconds = metrics.histogram("mill.grind.duration", event=event, unit="ns")
+
+    assert set(definition.buckets) >= set(in_nanoseconds.buckets)
+    assert definition.unit == "1"  # its name in Prometheus has no suffix
+
+
+def test_histogram_of_an_event_that_may_not_be_a_spans_also_has_the_usual_buckets():
+    usual = metrics.histogram("mill.waited.duration").buckets
+    buckets = metrics.histogram("mill.job.stop.duration").buckets
+
+    assert buckets[: len(usual)] == usual
+    assert list(buckets) == sorted(buckets)
+
+
 def test_duration_of_an_event_that_ends_no_span_does_not_warn(caplog):
     assert metrics.sum("mill.waited.duration", unit="s").factor == 1
     assert caplog.records == []

@@ -111,6 +111,13 @@ class DefinitionBuilder:
     def measurement(self, measurement: Any) -> str | Measure | None:
         if measurement is None:
             return None if self.instrument == "counter" else self.last
+        if self.instrument == "counter":
+            key = repr(measurement) if isinstance(measurement, str) else "KEY"
+            self.fail(
+                "a counter counts events, and doesn't add up a measurement",
+                "use metrics.sum to add it up, or replace measurement= with keep=lambda metadata, "
+                f"measurements: {key} in measurements to count the events that have it",
+            )
         if callable(measurement):
             return self._adapt_function(measurement, "measurement", "measurements", "metadata")
         key = self.text(measurement, "measurement")
@@ -123,8 +130,7 @@ class DefinitionBuilder:
         for code in (unit, measured):
             if code is not None and not self.text(code, "unit"):
                 self.fail("empty unit", 'expected a UCUM code or "1"')
-        key = self.last if measurement is None else measurement
-        if measured is None and key == "duration":
+        if measured is None and self._may_be_span_duration(measurement):
             measured = self._infer_duration_unit(unit)
         source = measured or unit or "1"
         target = unit or source
@@ -141,24 +147,33 @@ class DefinitionBuilder:
         double = factor != 1 or self.instrument in {"histogram", "summary"}
         return {"unit": target, "factor": factor, "double": double}
 
+    def _may_be_span_duration(self, measurement: Any) -> bool:
+        key = self.last if measurement is None else measurement
+        stages = (event.rpartition(".")[2] for event in self.events)
+        return key == "duration" and any(stage in SPAN_ENDINGS for stage in stages)
+
     def _infer_duration_unit(self, unit: str | None) -> str | None:
         """Return "ns" if the durations are known to be those of spans, and need converting."""
-        if unit is not None and conversion("ns", unit) in {None, 1}:
-            return None
-        if unit is not None and self._has_only_spans:
-            return "ns"
-        # A program may emit events with such names itself, with durations in any unit.
-        if any(event.rpartition(".")[2] in SPAN_ENDINGS for event in self.events):
-            if unit is not None:
-                self.fail(
-                    f"the durations may be a span's, which are in ns instead of {unit}",
-                    f'pass measurement_unit="ns" for a span, or measurement_unit="{unit}" if you '
-                    "emit these events yourself",
-                )
+        if unit is None:
             _warn_of_duration_unit(self.name)
-        return None
+            return None
+        if conversion("ns", unit) in {None, 1}:
+            return None
+        if not self._has_only_spans:
+            # A program may emit events with such names itself, with durations in any unit.
+            self.fail(
+                f"the durations may be a span's, which are in ns instead of {unit}",
+                f'pass measurement_unit="ns" for a span, or measurement_unit="{unit}" if you '
+                "emit these events yourself",
+            )
+        return "ns"
 
-    def buckets(self, buckets: Any, unit: Any) -> dict[str, Any]:
+    def buckets(self, buckets: Any, unit: Any, measurement: Any) -> dict[str, Any]:
+        if buckets is None and unit is None and self._may_be_span_duration(measurement):
+            # An event's name doesn't prove that it is a span's. Both sets of bounds fit then,
+            # because those in nanoseconds start above the others.
+            unitless = () if self._has_only_spans else default_buckets("1")
+            return {"buckets": (*unitless, *default_buckets("ns"))}
         if buckets is None:
             return {"buckets": default_buckets(unit if isinstance(unit, str) else "1")}
         if isinstance(buckets, str):

@@ -4,7 +4,7 @@
 The kinds, names and options follow Erlang's `telemetry_metrics` 1.1
 (beam-telemetry/telemetry_metrics). The units, limits and buckets follow OpenTelemetry.
 
-There is one difference: a counter counts every event unless it names a measurement. In
+There is one difference: a counter counts every event, and takes no measurement. In
 `telemetry_metrics`, the last segment of its name must be a measurement of the event, or the counter
 stays at 0.
 """
@@ -25,7 +25,7 @@ def counter(
     name: str,
     *,
     event: Events | None = None,
-    measurement: str | Measure | None = None,
+    measurement: None = None,
     unit: str = "{event}",
     tags: Iterable[str] | Mapping[str, str] | Tagging = (),
     tag_values: Tagging | None = None,
@@ -40,7 +40,7 @@ def counter(
         name: The metric's dotted name.
         event: One or more event names or handles. A span's handle stands for its `stop` and
             `exception` events. Defaults to the metric's name without its last segment.
-        measurement: If given, only events that carry this measurement are counted.
+        measurement: Not allowed. Use `sum` to add up a measurement, or `keep` to select events.
         unit: A UCUM annotation such as `{request}`, or `1`.
         tags: The metadata keys that split the metric into series, a mapping from those keys to
             exported attribute names, or a function that takes the metadata and returns the tags.
@@ -222,7 +222,8 @@ def histogram(
 
     `buckets` lists inclusive upper bounds in `unit`, in increasing order. `"exponential"` selects
     base-2 exponential buckets, which adapt to the data. The default depends on the unit: 5 ms to
-    10 s for durations, and 64 B to 64 MiB for sizes in bytes.
+    10 s for durations, and 64 B to 64 MiB for sizes in bytes. Without a unit, a span's duration
+    and its buckets are in nanoseconds.
 
     The other arguments are those of `sum`. Negative measurements are skipped, unless a bound is
     negative.
@@ -235,7 +236,7 @@ def histogram(
         measurement=builder.measurement(measurement),
         description=builder.text(description, "description"),
         cardinality_limit=builder.limit(cardinality_limit),
-        **builder.buckets(buckets, measurement_unit if unit is None else unit),
+        **builder.buckets(buckets, measurement_unit if unit is None else unit, measurement),
         **builder.units(unit, measurement_unit, measurement),
         **builder.tags(tags, tag_values),
         **builder.conditions(keep, drop),
