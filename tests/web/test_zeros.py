@@ -222,7 +222,7 @@ def test_unreadable_totals_get_no_zeros(collector, tmp_path, monkeypatch, code):
 SCRAPING = """
 import sys
 from heliograph import otel, web
-otel.configure("none", catalogs=sys.argv[1] or None)
+otel.configure("none", catalogs=[sys.argv[1], "heliograph"] if sys.argv[1] else None)
 exec(sys.argv[2])
 request = {"REQUEST_METHOD": "GET", "PATH_INFO": "/metrics"}
 print(b"".join(web.wsgi()(request, lambda *_: None)).decode())

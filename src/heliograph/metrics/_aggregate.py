@@ -50,6 +50,7 @@ from heliograph.metrics._series.remote_counts import Feed, with_exemplars
 from heliograph.metrics._series.series_table import NumberRead, Table, signature_of
 from heliograph.metrics._series.values_without_events import Record as Recorder
 from heliograph.metrics._series.values_without_events import recorder
+from heliograph.metrics._unrecorded import unrecorded
 from heliograph.metrics.errors import DefinitionError
 
 if TYPE_CHECKING:
@@ -190,6 +191,7 @@ class Aggregate:
     def _add_definitions(self, definitions: Sequence[Definition]) -> Mapping[str, Handler]:
         """Create the tables for new metrics, and return the handlers of their events."""
         identities = _validate(definitions, self._identities)
+        unrecorded.note_recorded(definitions)
         locations = self._inherit_tables(definitions)
         for table in self._create_tables([new for new in definitions if new not in locations]):
             for aggregator in table.aggregators:
@@ -783,8 +785,9 @@ class Aggregate:
 
         :meta private:
         """
-        if skipped := self.skipped:
-            for table in self._tables:
+        skipped = self.skipped
+        for table in self._tables:
+            if skipped or table.ignored_bound_field:
                 self._warnings.check(table, skipped)
 
     def _skip(self, metric: str, reason: str) -> None:

@@ -21,6 +21,7 @@ from heliograph.catalog._metric_defaults import default_buckets
 from heliograph.catalog._model import ERROR_TYPE, SPAN_ENDINGS, Instrument
 from heliograph.catalog._units import conversion, intended_ucum_code, same_family
 from heliograph.metrics._definitions import Condition, Definition, Measure, Tag, Tagging
+from heliograph.metrics._unrecorded import unrecorded
 from heliograph.metrics.errors import DefinitionError
 
 Events: TypeAlias = NameOrHandle | Iterable[NameOrHandle]
@@ -53,7 +54,9 @@ class DefinitionBuilder:
 
     def definition(self, **fields: Any) -> Definition:
         """Build the definition from arguments that the other methods have validated."""
-        return Definition(self.name, self.instrument, self.events, **fields)
+        definition = Definition(self.name, self.instrument, self.events, **fields)
+        unrecorded.note_defined(definition)
+        return definition
 
     def fail(self, problem: str, fix: str, cause: Exception | None = None) -> NoReturn:
         """Raise a `DefinitionError` that names the metric, the problem and the fix."""

@@ -6,16 +6,16 @@ They quote neither an event's keys nor an exception's message, because both can 
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Container
 from typing import Final
 
+from heliograph._util.loss_logger import LossLogger
 from heliograph.metrics._aggregators import FAILED, MISSING
 from heliograph.metrics._definitions import NO_SCOPE
 from heliograph.metrics._series.event_functions import supports_fast_path
 from heliograph.metrics._series.series_table import Table
 
-_log: Final = logging.getLogger("heliograph.metrics")
+_log: Final = LossLogger("heliograph.metrics")
 
 
 class DefinitionWarnings:
@@ -43,6 +43,12 @@ class DefinitionWarnings:
                 problem = (
                     "has recorded nothing in this process, because no event has had the "
                     f"measurement {key!r}. Pass measurement= with a key of the event's measurements"
+                )
+            elif table.ignored_bound_field:
+                problem = (
+                    f"lacks the tag {table.ignored_bound_field!r}, because a metric in code "
+                    "ignores bound fields. Pass it in the event's metadata, or declare the metric "
+                    "in a catalog"
                 )
             else:
                 continue

@@ -223,6 +223,8 @@ class BridgeParts:
         if self.modules is not None:
             self.modules.report()
         if self.aggregate is not None:
+            if self.undeclared is not None:
+                self.undeclared.report_missing_metrics()
             self.aggregate.warn_of_skipped_events()
             self.omitted_values.note_skipped(self.aggregate.skipped)
         self.omitted_values.report()

@@ -7,7 +7,6 @@ for a counter reset, and count the rest again at the next complete scrape.
 
 from __future__ import annotations
 
-import logging
 import os
 import sys
 from collections.abc import Iterable, Sequence
@@ -17,14 +16,16 @@ from functools import cache
 from typing import Any, Final
 
 from heliograph._util.content_encoding import compress_if_accepted
+from heliograph._util.loss_logger import LossLogger
 from heliograph._util.servers import count_server_workers
 from heliograph._util.shared_ports import count_port_sharers
 from heliograph.metrics._aggregate import Aggregate, attached
 from heliograph.metrics._points import MetricPoints
 from heliograph.metrics._prometheus_text import OPENMETRICS, PROMETHEUS, exposition, target_info
+from heliograph.web._client_metrics import has_unserved_client_metrics
 from heliograph.web._routes import Response, WebRequest
 
-_log: Final = logging.getLogger("heliograph.web")
+_log: Final = LossLogger("heliograph.web")
 _COMPATIBLE_VERSIONS: Final = {
     "application/openmetrics-text": ("", "0.0.1", "1.0.0"),
     "text/plain": ("", "0.0.4"),
@@ -33,6 +34,10 @@ _COMPATIBLE_VERSIONS: Final = {
 _SHARING_FIX: Final = (
     "Set HELIOGRAPH_MULTIPROCESS_DIR, or multiprocess_dir in otel.configure(), to a directory that "
     "they share."
+)
+_CLIENT_METRICS_WARNING: Final = (
+    "/metrics omits the metrics of prometheus_client. Pass auto_instrument=True to "
+    'otel.configure(), or disabled_hooks=["prometheus_client"] if you serve them yourself.'
 )
 _NO_METRICS_COMMENT: Final = (
     "# This process has no metrics to expose. Call otel.configure(), without omitting metrics "
@@ -123,6 +128,8 @@ def _render(request: WebRequest, aggregates: Sequence[Aggregate]) -> Response:
         workers = next(shared, None)
         process_of = str if workers is None else workers.process_of
         points, client_texts = prometheus_client_texts(points, process_of, openmetrics=openmetrics)
+    if aggregates and has_unserved_client_metrics():
+        _warn_once(_CLIENT_METRICS_WARNING, os.getpid())
     if aggregates or points or client_texts:
         points = [*_target_info(), *points, *zeros]
         text = exposition(points, openmetrics=openmetrics, scopes=True, given=client_texts)

@@ -34,9 +34,10 @@ from types import FunctionType
 from typing import TYPE_CHECKING, Any, Final
 
 from heliograph import EMPTY, Ok
+from heliograph._core.context import ever_bound
 from heliograph._core.policy import Policy, record
 from heliograph.metrics._aggregators import FAILED, Aggregator
-from heliograph.metrics._definitions import Definition, Tag
+from heliograph.metrics._definitions import NO_SCOPE, Definition, Tag
 from heliograph.metrics._series.known_rows import ARE_LINES_ATOMIC, lookup_expression
 from heliograph.metrics._series.series_table import Table
 from heliograph.metrics._series.update_statements import (
@@ -268,7 +269,7 @@ class HandlerGenerator:
 
     def _generate_key(self, table: Table) -> list[str]:
         """Return the expressions for the parts of a row's key. A missing tag is an empty string."""
-        parts = [self._generate_key_part(tag) for tag in table.definition.tags]
+        parts = [self._generate_key_part(table, tag) for tag in table.definition.tags]
         if table.definition.errors:
             errors = table.definition.errors
             statuses = table.definition.statuses
@@ -280,7 +281,7 @@ class HandlerGenerator:
             parts.append(self._variables[cache_key])
         return parts
 
-    def _generate_key_part(self, tag: Tag) -> str:
+    def _generate_key_part(self, table: Table, tag: Tag) -> str:
         """Return the variable that holds a tag's `key_component`, with its usual cases inlined."""
         conversion = f"{self.names('part', key_component)}({{}}, {tag.type!r})"
         if tag.type in {None, "string"}:
@@ -292,7 +293,11 @@ class HandlerGenerator:
             is_exact = "{}.__class__ is int and (0 <= {} < 2**30 - 1 or -2**63 <= {} < 2**63)"
         else:
             is_exact = "False"
-        lines = [f"if not ({is_exact}): {{}} = '' if {self._is_missing} else {conversion}"]
+        missing = "''"
+        if any(aggregator.definition.scope == NO_SCOPE for aggregator in table.aggregators):
+            note = f"{self.names('note', table.note_missing_tag)}({self.names('key', tag.key)})"
+            missing = f"({note} if {self.names('ever_bound', ever_bound)} else '')"
+        lines = [f"if not ({is_exact}): {{}} = {missing} if {self._is_missing} else {conversion}"]
         return self._read(self._tag(tag), *lines)
 
     def _generate_table_update(self, row: str, table: Table, *, many: bool) -> None:

@@ -17,6 +17,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph._core import spans
+from heliograph._core.context import bound, ever_bound
 from heliograph._core.policy import record as policy_record
 from heliograph._secret_patterns.urls import redacted_urls
 from heliograph._util.gauge_owners import GaugeOwner, current_owner, gauge_tables
@@ -160,6 +161,8 @@ class Table:
         self.past: AccumulatedDeltas | None = None
         self.on_unshared_row: Callable[[], None] | None = None
         """Called for each new row, unless the table is shared with other workers."""
+        self.ignored_bound_field: str | None = None
+        """A tag that an event lacked while a field of that name was bound."""
         self._owners: dict[tuple[Any, ...], dict[Aggregator, GaugeOwner | None]] = {}
         """Who has set the gauges of some rows. These aren't `known`, so every update is noticed."""
         instruments = {metric.instrument for metric in definitions}
@@ -609,6 +612,10 @@ class Table:
             return tuple([part for part in key if part[0] in attributes]), attributes, invalid
         values_of = definition.tag_values
         tag_source = metadata if values_of is None else values_of(metadata)
+        if ever_bound:
+            for tag in definition.tags:
+                if tag_source.get(tag.key) is None:
+                    self.note_missing_tag(tag.key)
         if redaction.urls:
             tag_source = redact_url_fields(tag_source, redaction.urls)
         if redaction.tags:
@@ -619,6 +626,12 @@ class Table:
             failed = self.error(event, metadata, redaction)
             values.append(None if failed is None else as_text(failed))
         return key_of(self.tags, values), tags_of(self.tags, values), invalid
+
+    def note_missing_tag(self, key: str) -> str:
+        """Note whether a tag that an event lacks is bound, and return its part of the row's key."""
+        if self.ignored_bound_field is None and key in bound():
+            self.ignored_bound_field = key
+        return ""
 
     def error(
         self, event: str, metadata: Mapping[str, Any], redaction: MetricRedaction = NO_REDACTION

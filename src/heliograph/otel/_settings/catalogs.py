@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
-from heliograph import EMPTY, HandlerInfo, HandlerNotFoundError, Telemetry
+from heliograph import EMPTY, HandlerInfo, HandlerNotFoundError, Telemetry, default
 from heliograph._core.declared_catalogs import (
     imported_catalogs,
     is_standalone_event,
@@ -20,6 +20,7 @@ from heliograph._core.policy import record
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._util.files.problems import shorten
 from heliograph._util.lazy_patterns import lazy_pattern
+from heliograph._util.loss_logger import LossLogger
 from heliograph.catalog import Catalog
 from heliograph.catalog._discovery.registry import CATALOGS_ENV_VAR, sources_of_namespace
 from heliograph.catalog._embedding.loaded_catalogs import offer_to_pickles
@@ -33,6 +34,7 @@ from heliograph.catalog._find import (
 )
 from heliograph.catalog._model import SPAN_EVENTS, Document, EventSpec
 from heliograph.catalog._policy import register
+from heliograph.metrics._unrecorded import unrecorded
 from heliograph.otel._recording.declared_keys import DeclaredKeys
 from heliograph.otel._recording.omitted_values import OmittedValues, format_names
 from heliograph.otel._settings.variable_parsing import Environment
@@ -45,6 +47,7 @@ Catalogs: TypeAlias = Catalog | str | os.PathLike[str] | Iterable[str | os.PathL
 _DISABLED_ENV_VAR: Final = "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"
 
 _log: Final = logging.getLogger("heliograph.otel")
+_loss_log: Final = LossLogger("heliograph.otel")
 _MAX_TRACKED_NAMES: Final = 1000
 _VALID_EVENT_NAME: Final = lazy_pattern(r"[a-z][a-z0-9_]*(?:\.[a-z][a-z0-9_]*)*")
 
@@ -195,12 +198,16 @@ class UndeclaredTracker:
         recorded: Collection[str] = (),
     ) -> None:
         self._recorded = recorded
+        self._telemetry = telemetry
         self._known: dict[str, EventSpec] = {**catalog.events}
         self._discovered = discovered
         self._policy = policy
         self._reported_catalogs: set[str] = set()
         self._own_namespaces = _namespaces(self._known)
         self._declared_namespaces = self._own_namespaces
+        # Another dispatcher's bridge is usually not the one that monitors the process.
+        is_expected = not discovered and policy != "drop" and telemetry is default()
+        self._lacks_uptime = is_expected and OWN not in self._own_namespaces
         if exported and not discovered:
             # Installed catalogs that weren't listed are excluded. Discovery also protects the
             # fields of the application's unlisted catalogs, whose events count as undeclared.
@@ -247,6 +254,7 @@ class UndeclaredTracker:
     def exclude(self, catalogs: Iterable[Catalog]) -> None:
         """Set the catalogs that other bridges export, whose events are left to those bridges."""
         namespaces = _namespaces(event for catalog in catalogs for event in catalog.events)
+        self._lacks_uptime &= OWN not in namespaces
         if namespaces != self._excluded_namespaces:
             self._excluded_namespaces = namespaces
             self._reattach()
@@ -319,6 +327,31 @@ class UndeclaredTracker:
                     name,
                     CATALOGS_ENV_VAR,
                 )
+
+    def report_missing_metrics(self) -> None:
+        """Log the metrics that the application probably expects, but that nothing records."""
+        if self._lacks_uptime:
+            self._lacks_uptime = False
+            _loss_log.warning(
+                "catalogs= omits %r, so heliograph.service.uptime and the exporter's health "
+                "metrics are missing, and the built-in alerts can't fire. Add it to that list. If "
+                'the omission is intended, pass undeclared="drop".',
+                OWN,
+            )
+        if names := unrecorded.take(self._is_missed):
+            _loss_log.warning(
+                "Nothing records these metrics, although their events are emitted: %s. Pass them "
+                "to otel.configure() as metrics=.",
+                format_names(names),
+            )
+
+    def _is_missed(self, event: str) -> bool:
+        """Return whether an event occurred, and no custom reporter may have handled it."""
+        return event in self._seen and all(
+            (getattr(info.handler, "__module__", None) or OWN).partition(".")[0] == OWN
+            for info in self._telemetry.list_handlers(event)
+            if info.event == event
+        )
 
     def detach(self) -> None:
         """Stop detecting and exporting undeclared events."""
