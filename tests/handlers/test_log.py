@@ -205,12 +205,14 @@ def test_measurements_have_their_declared_units(
     gateway("gateway.device.recovered", {"since_silent": 23_880_333_351}, {"device": "boiler"})
     gateway("gateway.device.recovered", {"since_silent": 7_500_000_000_000}, {"device": "boiler"})
     gateway("gateway.alarm.raised", {"value": 1}, {"unit": "two words"})
+    gateway("gateway.alarm.raised", {"value": 5.0}, {"unit": None})
 
     assert [record.message for record in caplog.records] == [
         "gateway.alarm.raised value=66.9°C limit=65°C device=boiler",
         "gateway.device.recovered since_silent=23.9s device=boiler",
         "gateway.device.recovered since_silent=2h05min device=boiler",
         'gateway.alarm.raised value="1 two words"',
+        "gateway.alarm.raised value=5.0",
     ]
     # Structured formatters read these attributes.
     assert caplog.records[1].__dict__["measurements"] == {"since_silent": 23_880_333_351}

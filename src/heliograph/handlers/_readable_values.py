@@ -42,7 +42,7 @@ def _format_measurement(
     if unit == "ns" and type(value) is int:
         return format_duration(value).replace(" ", gap)
     if unit == _DYNAMIC_UNIT:
-        unit = str(plain_metadata.get(_UNIT_KEY, _DYNAMIC_UNIT))
+        unit = str(plain_metadata.get(_UNIT_KEY) or _DYNAMIC_UNIT)
     text = rendered(value)
     if unit in {None, "ns"} or not isinstance(value, int | float) or isinstance(value, bool):
         return text
