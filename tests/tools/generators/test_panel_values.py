@@ -2,6 +2,7 @@
 """Panels show the right values in Prometheus and VictoriaMetrics, also for a new series."""
 
 import json
+import re
 import time
 from urllib.parse import urlencode
 
@@ -9,6 +10,7 @@ import pytest
 
 from benchmarks.gateway.database import Database
 from heliograph._tools.generators import vmui
+from heliograph._tools.generators.dashboard.queries import Queries
 from heliograph.catalog import load_text
 from tests.support.dashboards import panel_query
 from tests.support.http_client import http_get, http_request
@@ -71,6 +73,31 @@ def test_grafana_panels_in_prometheus(promtool, totals, expected):
     ]
 
     promtool.test_queries([], [scrape_after(total) for total in totals], checks)
+
+
+@pytest.mark.parametrize(("first_uptime_s", "expected"), [(86_400, 0), (30, 5000)])
+@pytest.mark.parametrize("method", ["rate", "count"])
+def test_first_total_only_counts_if_its_process_is_new(promtool, method, first_uptime_s, expected):
+    process = '{job="shop", instance="a"}'
+    scrapes = [{}] * 7 + [
+        {
+            f"shop_failures_total{process}": "5000",
+            f"heliograph_service_uptime_seconds{process}": str(first_uptime_s + 60 * minute),
+        }
+        for minute in range(3)
+    ]
+    queries = Queries(load_text(CATALOG))
+    metric = queries.document.metrics["shop.failures"]
+    query = queries.count(metric, (), "4m", "4m")
+    if method == "rate":
+        query = f"round({WINDOW_S} * {queries.rate(metric, (), '4m')})"
+    check = {
+        "expr": re.sub(r"\$\w+", ".*", query),
+        "eval_time": "9m",
+        "exp_samples": [{"labels": "{}", "value": expected}],
+    }
+
+    promtool.test_queries([], scrapes, [check])
 
 
 @CASES

@@ -233,9 +233,8 @@ def _failing(metric: MetricSpec, alert: Alert, tags: list[str]) -> str:
 
     def count(window: str, *matchers: str) -> str:
         series = _counts(metric, alert, *matchers)
-        unless_old = ""
-        if matchers:  # old events in the total only lower the share for a while
-            unless_old = f" unless on ({_PROCESS}) ({_discovered(window, NEW_COUNTER_LOOKBACK)})"
+        # Old events in the total only lower the share for a while.
+        unless_old = f" unless {on_discovered_processes(window)}" if matchers else ""
         # A restart resets the successes to zero, whereas the failures keep their last value.
         increase = increase_from_zero(series, window, "max_over_time", new_filter=unless_old)
         return sum_by((*SERVICE_LABELS, *tags), count_once(metric, increase))
@@ -391,6 +390,11 @@ def _across_reset(window: str) -> str:
     estimate = f"increase({window}) * (1 - 1 / count_over_time({window}))"
     # VictoriaMetrics drops a NaN, so it skips the estimate.
     return f"{estimate} and on () vector(NaN) or increase({window})"
+
+
+def on_discovered_processes(window: str) -> str:
+    """Return the operand of `and` or `unless` for the series whose first totals may be old."""
+    return f"on ({_PROCESS}) ({_discovered(window, NEW_COUNTER_LOOKBACK)})"
 
 
 def _discovered(window: str, lookback: str) -> str:

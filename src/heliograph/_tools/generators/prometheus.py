@@ -82,7 +82,7 @@ def increase_from_zero(
     return f"{_new_counters(series, window, total)}{new_filter} or increase({series}[{window}])"
 
 
-def rate_from_zero(series: str, window: str, window_s: str) -> str:
+def rate_from_zero(series: str, window: str, window_s: str, *, new_filter: str) -> str:
     """Return the same per second, as the lower of two values that only differ in VictoriaMetrics.
 
     There, `increase` adds a whole gap to the window, and `rate` counts a process that has exited as
@@ -90,7 +90,7 @@ def rate_from_zero(series: str, window: str, window_s: str) -> str:
     """
     rate = f"rate({series}[{window}])"
     lower = f"increase({series}[{window}]) / {window_s} < {rate} or {rate}"
-    return f"{_new_counters(series, window)} / {window_s} or {lower}"
+    return f"{_new_counters(series, window)} / {window_s}{new_filter} or {lower}"
 
 
 def _new_counters(series: str, window: str, total: str = "last_over_time") -> str:

@@ -12,7 +12,11 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from heliograph._tools.generators import prometheus
-from heliograph._tools.generators.alert_conditions import ALIVE_LOOKBACK, SERVICE_LABELS
+from heliograph._tools.generators.alert_conditions import (
+    ALIVE_LOOKBACK,
+    SERVICE_LABELS,
+    on_discovered_processes,
+)
 from heliograph._tools.generators.dashboard.names import build_pattern, match_metrics
 from heliograph._tools.generators.dashboard.panels import WINDOW, WINDOW_S
 from heliograph._tools.generators.prometheus import increase_from_zero, selector, sum_by
@@ -193,7 +197,7 @@ class Queries:
         suffix = "_count" if otel_instrument(metric) == "histogram" else ""
         series = self.series(metric, *matchers, suffix=suffix)
         window_s = WINDOW_S if window == WINDOW else f"{seconds(window):g}"
-        rate = prometheus.rate_from_zero(series, window, window_s)
+        rate = prometheus.rate_from_zero(series, window, window_s, new_filter=_unless_old(window))
         return sum_by(by, prometheus.count_once(metric, rate))
 
     def count(self, metric: MetricSpec, by: Sequence[str], window: str, lookback: str) -> str:
@@ -204,7 +208,9 @@ class Queries:
         series = self.series(metric)
         at_end = f"last_over_time({series}[{lookback}])"
         at_start = f"last_over_time({series}[{prometheus.NEW_COUNTER_LOOKBACK}] offset {window})"
-        return sum_by(by, f"{at_end} - {at_start} >= 0 or {at_end}")
+        lowest = f"min_over_time({series}[{lookback}])"
+        discovered = f"{at_end} - {lowest} and {on_discovered_processes(lookback)}"
+        return sum_by(by, f"{at_end} - {at_start} >= 0 or {discovered} or {at_end}")
 
     def error_ratio(self, metric: MetricSpec, by: Sequence[str], window: str) -> str | None:
         """Return a histogram's share of failures, or None if no metric counts its failures.
@@ -231,7 +237,8 @@ class Queries:
         """Return a quantile of a histogram, or the mean of a summary, if it has had events."""
 
         def increase_of(suffix: str) -> str:
-            return increase_from_zero(self.series(metric, suffix=suffix), window)
+            series = self.series(metric, suffix=suffix)
+            return increase_from_zero(series, window, new_filter=_unless_old(window))
 
         if metric.instrument == "summary":
             value = prometheus.mean(by, increase_of)
@@ -248,6 +255,11 @@ def join_labels(query: str, target: str, separator: str, labels: Sequence[str]) 
 def name_service(query: str) -> str:
     """Add the label for a table's `Service` column to a query's result."""
     return join_labels(query, "Service", " ", SERVICE_LABELS)
+
+
+def _unless_old(window: str) -> str:
+    """Return a clause that omits the processes that ran long before their first scrape."""
+    return f" unless {on_discovered_processes(window)}"
 
 
 def _is_timer(metric: MetricSpec) -> bool:
