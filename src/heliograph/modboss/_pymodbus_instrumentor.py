@@ -8,7 +8,6 @@ OpenTelemetry.
 
 from __future__ import annotations
 
-import sys
 from asyncio import CancelledError
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
@@ -17,6 +16,7 @@ from functools import partial, wraps
 from typing import Any, Final
 
 from heliograph import EMPTY, Error, Ok
+from heliograph._util.import_hooks import ImportHook
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.client_interface import FUNCTIONS, OBJECTS
 
@@ -41,45 +41,15 @@ class PymodbusInstrumentor:
 
     def instrument(self, **_: Any) -> None:
         """Start instrumenting, including clients and servers that already exist."""
-        for name, patch in _PATCHERS.items():
-            if name in sys.modules:
-                patch(sys.modules[name])
-        if _ImportHook not in sys.meta_path:
-            sys.meta_path.insert(0, _ImportHook)
+        _import_hook.notify_imported()
+        _import_hook.install()
 
     def uninstrument(self, **_: Any) -> None:
         """Restore the original pymodbus methods."""
-        if _ImportHook in sys.meta_path:
-            sys.meta_path.remove(_ImportHook)
+        _import_hook.uninstall()
         while _original_methods:
             (cls, name), method = _original_methods.popitem()
             setattr(cls, name, method)
-
-
-class _ImportHook:
-    """A meta path finder that patches pymodbus client and server modules as they are imported."""
-
-    @classmethod
-    def find_spec(cls, name: str, path: Any = None, target: Any = None) -> Any:
-        if name not in _PATCHERS:
-            return None
-        others: list[Any] = [finder for finder in sys.meta_path if finder is not cls]
-        specs = (
-            finder.find_spec(name, path, target)
-            for finder in others
-            if hasattr(finder, "find_spec")
-        )
-        spec = next(filter(None, specs), None)
-        if spec is not None and spec.loader is not None:
-            execute = spec.loader.exec_module
-
-            def execute_and_patch(module: Any) -> None:
-                execute(module)
-                if module.__name__ == name:  # an archive's loader is shared with other modules
-                    _PATCHERS[name](module)
-
-            spec.loader.exec_module = execute_and_patch
-        return spec
 
 
 def _patch_method(cls: type, name: str, wrap: Callable[[Any], Any]) -> None:
@@ -105,11 +75,13 @@ def _patch_servers(module: Any) -> None:
                 _patch_method(cls, method, _wrap_request_handler)
 
 
-_PATCHERS: Final = {
-    "pymodbus.client.base": _patch_clients,
-    "pymodbus.server.requesthandler": _patch_servers,
-    "pymodbus.server.async_io": _patch_servers,
-}
+_import_hook: Final = ImportHook(
+    {
+        "pymodbus.client.base": _patch_clients,
+        "pymodbus.server.requesthandler": _patch_servers,
+        "pymodbus.server.async_io": _patch_servers,
+    }
+)
 
 
 def _request_metadata(request: Any) -> dict[str, Any]:

@@ -11,11 +11,10 @@ import os
 import sys
 import threading
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from functools import cache
-from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
+from heliograph._util.import_hooks import ImportHook
 from heliograph.metrics import Aggregate, MetricPoints
 from heliograph.metrics._points import Temporality, omit_on_error
 from heliograph.otel._process.hooks import guarded, is_enabled
@@ -48,8 +47,8 @@ class PrometheusMetrics:
         self._aggregate = aggregate
         PrometheusMetrics.active = self
         _register_fork_hook()
-        if self.exporter() is None and _ImportHook not in sys.meta_path:
-            sys.meta_path.insert(0, _ImportHook)
+        if self.exporter() is None:
+            _import_hook.install()
 
     def end(self) -> None:
         """Stop exporting, so that another bridge can take over."""
@@ -61,8 +60,7 @@ class PrometheusMetrics:
             PrometheusMetrics.active = None
             self._exporter = None
             self._aggregate = None
-        with suppress(ValueError):  # it was never needed, or has removed itself
-            sys.meta_path.remove(_ImportHook)
+        _import_hook.uninstall()
 
     def hand_over(self, successor: PrometheusMetrics, aggregate: Aggregate | None) -> None:
         """Pass the running exporter to `successor`, if both store multiprocess metrics."""
@@ -167,30 +165,9 @@ def _register_fork_hook() -> None:
         os.register_at_fork(after_in_child=_after_fork)
 
 
-class _ImportHook:
-    """A `sys.meta_path` finder that starts the exporter after prometheus_client is imported."""
+def _start_after_import(_module: object) -> None:
+    _import_hook.uninstall()
+    _active_exporter()
 
-    _searching_threads: ClassVar[set[int]] = set()
 
-    @classmethod
-    def find_spec(cls, name: str, _path: object = None, _target: object = None) -> Any:
-        thread = threading.get_ident()
-        if name != "prometheus_client" or thread in cls._searching_threads:
-            return None
-        cls._searching_threads.add(thread)
-        try:
-            spec = find_spec(name)
-        finally:
-            cls._searching_threads.discard(thread)
-        if spec is not None and spec.loader is not None:
-            execute = spec.loader.exec_module
-
-            def execute_and_notify(module: Any) -> None:
-                execute(module)
-                # The finder stays until now, because `find_spec` may only have been a probe.
-                if module.__name__ == name and cls in sys.meta_path:
-                    sys.meta_path.remove(cls)
-                    _active_exporter()
-
-            spec.loader.exec_module = execute_and_notify  # type: ignore[method-assign]  # of this loader
-        return spec
+_import_hook: Final = ImportHook({"prometheus_client": _start_after_import})
