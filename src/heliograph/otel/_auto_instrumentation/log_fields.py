@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import logging
 import os
+import sys
 from functools import cache
 from typing import Any, Final
 
@@ -18,6 +19,7 @@ from opentelemetry.trace import get_current_span
 
 from heliograph._core.context import bound, ever_bound
 from heliograph.catalog._redaction.bound_rules import shared_rules
+from heliograph.catalog._redaction.lazy_values import INERT_TYPES
 from heliograph.otel._process.hooks import as_logging_frame, hook
 from heliograph.otel._recording.exceptions import span_tagged_on
 
@@ -74,6 +76,17 @@ def _add_fields(record: logging.LogRecord) -> None:
     if ever_bound and (bound_fields := bound()):
         for name, value in shared_rules.current().masked(bound_fields).items():
             fields.setdefault(name, value)
+            if type(value) not in INERT_TYPES and "logging.handlers" in sys.modules:
+                _patch_pickling_handlers()
+
+
+@cache  # patches only once
+@hook("log_fields")
+def _patch_pickling_handlers() -> None:
+    # Imported lazily, because few applications bind objects and use these handlers.
+    from heliograph.otel._auto_instrumentation.pickled_records import patch_pickling_handlers
+
+    patch_pickling_handlers()
 
 
 @hook("log_fields")
