@@ -7,11 +7,13 @@ import _thread
 import asyncio
 import contextvars
 import inspect
+import logging
 from collections.abc import Callable, Generator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager
 from typing import Any
 
+import anyio
 import pytest
 
 import heliograph
@@ -290,3 +292,47 @@ def test_extract_block_that_an_enclosing_block_has_removed_restores_nothing() ->
     block.__exit__(None, None, None)
 
     assert bound() == {}
+
+
+def test_error_is_logged_although_the_logger_is_disabled(monkeypatch, caplog) -> None:
+    monkeypatch.setattr(logging.getLogger("heliograph"), "disabled", True)
+
+    bind(tenant="acme")
+
+    assert "did not bind tenant" in caplog.text
+
+
+def dependency() -> Generator[None]:
+    with bind(tenant="acme"):
+        yield
+
+
+async def run_steps_in_threads(steps: Generator[None]) -> None:
+    """Run each step in its own copy of the context, as FastAPI does."""
+    await anyio.to_thread.run_sync(next, steps)
+    await anyio.to_thread.run_sync(next, steps, None)
+
+
+def test_block_of_a_synchronous_dependency_is_reported_once(caplog) -> None:
+    for _ in range(2):
+        anyio.run(run_steps_in_threads, dependency())
+
+    [message] = caplog.messages
+    assert message.startswith(f"{__file__}:{dependency.__code__.co_firstlineno + 1}: ")
+    assert "async def" in message
+
+
+def test_block_that_a_decorated_generator_carries_is_not_reported(caplog) -> None:
+    bind()  # generators only carry the fields once `bind` is in use
+
+    anyio.run(run_steps_in_threads, heliograph.span("shop.report")(dependency)())
+
+    assert caplog.records == []
+
+
+def test_block_that_ends_in_another_task_is_not_reported(caplog) -> None:
+    steps = dependency()
+    contextvars.copy_context().run(next, steps)
+    next(steps, None)
+
+    assert caplog.records == []

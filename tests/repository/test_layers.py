@@ -46,7 +46,8 @@ ALLOWED = {
 }
 # These modules only import a framework once the application's own copy has been instrumented.
 FRAMEWORKS = {
-    "heliograph.otel._auto_instrumentation.request_boundaries": {"django", "flask", "werkzeug"}
+    "heliograph.otel._auto_instrumentation.framework_scopes": {"werkzeug"},
+    "heliograph.otel._auto_instrumentation.request_boundaries": {"django", "flask", "werkzeug"},
 }
 
 

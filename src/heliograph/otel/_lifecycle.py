@@ -17,7 +17,9 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from heliograph import default
+from heliograph._core.context import BINDINGS_VARIABLE
 from heliograph._util.launcher import launcher_providers
+from heliograph._util.thread_inheritance import reset_in_new_threads
 from heliograph.catalog import Catalog
 from heliograph.otel._auto_instrumentation.log_fields import set_format
 from heliograph.otel._auto_instrumentation.missing_instrumentations import warn_missing_packages
@@ -30,6 +32,7 @@ from heliograph.otel._process import hooks
 from heliograph.otel._process.bridge_registry import registry
 from heliograph.otel._process.exits import EXIT_TIMEOUT
 from heliograph.otel._process.spawn import pass_settings_to_children
+from heliograph.otel._recording.current_span import CURRENT_CONTEXT
 from heliograph.otel._settings.configuration import (
     SIGNALS,
     CommonOptions,
@@ -85,7 +88,9 @@ def _run_exclusively[Options: CommonOptions](
     try:
         with registry.setup_lock:
             options = resolve_common_options(options)
-            return start(options)
+            bridge = start(options)
+            reset_in_new_threads(BINDINGS_VARIABLE, CURRENT_CONTEXT)
+            return bridge
     except RuntimeError as failure:
         if type(failure) is not RuntimeError:
             raise  # subclasses such as RecursionError are unrelated to starting threads
@@ -267,6 +272,9 @@ def _start_disabled(setup: PipelineSetup) -> Bridge:
         if settings.propagators:
             set_global_propagators(settings.propagators)
         bridge.start_propagating()
+    if settings.auto_instrument:
+        registry.hooks.disabled = options.disabled_hooks or ()
+        _instrument_libraries(settings)
     return bridge
 
 
@@ -318,12 +326,18 @@ def _start(
 
 
 def _instrument_libraries(settings: Settings) -> None:
-    # Imported lazily, because only auto-instrumentation needs this module.
+    # Imported lazily, because only auto-instrumentation needs these modules.
+    from heliograph.otel._auto_instrumentation.framework_scopes import scope_frameworks
+
+    if settings.disabled:  # `bind` also serves handlers and logs, which are still active
+        scope_frameworks()
+        return
     from heliograph.otel._auto_instrumentation.instrumentations import instrument_installed
 
     if hooks.is_enabled("instrumentations"):
         instrument_installed(transport_spans=settings.transport_spans)
         warn_missing_packages()
+    scope_frameworks()
     set_format()
 
 

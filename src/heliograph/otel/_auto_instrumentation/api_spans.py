@@ -207,7 +207,7 @@ class ApiTracer(Tracer):
             if type(started) is NonRecordingSpan:  # the SDK doesn't call `on_start` for these
                 started = UnsampledApiSpan(started.get_span_context())
                 if is_request(kind, get_current_span(context).get_span_context(), attributes):
-                    started.request = HandledRequest()
+                    started.request = HandledRequest(kind)
             elif isinstance(started, SdkSpan):
                 with guarded("The masking of exceptions in other libraries' spans"):
                     vars(started)["span_limits"] = self._span_limits
@@ -235,7 +235,7 @@ class ApiTracer(Tracer):
                 flags = TRACE_FLAGS[bits & KNOWN_FLAGS]
                 dropped = UnsampledApiSpan(SpanContext(trace_id, span_id, False, flags, state))
             if is_request(kind, parent, attributes):
-                dropped.request = HandledRequest()
+                dropped.request = HandledRequest(kind)
             return dropped
         monotonic_start: int | None
         monotonic_start, wall_start = now()
@@ -246,7 +246,7 @@ class ApiTracer(Tracer):
         span._monotonic_start = monotonic_start
         span._records_exception, span._sets_status = record_exception, set_status_on_exception
         if is_request(kind, parent, attributes):
-            span.request = HandledRequest()  # discards stale fields before `bound` reads them
+            span.request = HandledRequest(kind)  # discards stale fields before `bound` reads them
         if ever_bound:
             span.bound = bound()
         if attributes:

@@ -37,7 +37,6 @@ from heliograph.otel._auto_instrumentation.mounted_applications import count_onc
 from heliograph.otel._auto_instrumentation.request_boundaries import (
     cover_django_requests,
     cover_flask_requests,
-    isolate_asgi_requests,
 )
 from heliograph.otel._auto_instrumentation.statement_spans import trace_sqlite_shortcuts
 from heliograph.otel._process.hooks import guarded, hook, is_enabled
@@ -226,7 +225,6 @@ def _enable(entry: EntryPoint, existing: list[Any], transport_spans: bool) -> No
     asgi = globals_of(sys.modules.get(f"{_MODULE_PREFIX}asgi"))
     if "OpenTelemetryMiddleware" in asgi:
         count_once(asgi["OpenTelemetryMiddleware"])
-        isolate_asgi_requests(asgi["OpenTelemetryMiddleware"])
 
 
 def _instrument(

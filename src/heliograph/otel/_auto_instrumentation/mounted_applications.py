@@ -8,7 +8,7 @@ request to a mounted application passes through both.
 from __future__ import annotations
 
 from copy import copy
-from functools import wraps
+from functools import cache, wraps
 from typing import Any, Final
 
 from opentelemetry.metrics import Histogram, NoOpHistogram, NoOpUpDownCounter, UpDownCounter
@@ -20,12 +20,11 @@ _FASTAPI_KEY: Final = "fastapi.telemetry"
 """The ASGI scope key that FastAPI sets when its built-in telemetry handles a request."""
 
 
+@cache  # patches only once
 @guarded("Counting requests to mounted applications only once")
 def count_once(middleware: Any) -> None:
     """Patch OpenTelemetry's middleware so that only the outermost instance records metrics."""
     original_call = middleware.__call__
-    if hasattr(original_call, "__wrapped__"):
-        return
 
     @wraps(original_call)
     async def call_counting_once(self: Any, scope: Any, receive: Any, send: Any) -> None:

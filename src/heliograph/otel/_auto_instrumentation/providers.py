@@ -10,6 +10,7 @@ The providers subclass the SDK's, so processors and readers added by the applica
 from __future__ import annotations
 
 import atexit
+import sys
 import threading
 import time
 from collections.abc import Callable, Collection, Generator, Iterable, Mapping
@@ -79,6 +80,7 @@ from heliograph.otel._process.forks import PROCESS_INITIALIZED, restart_after_fo
 from heliograph.otel._process.grace_period import wait_until_unused
 from heliograph.otel._process.hooks import guarded
 from heliograph.otel._recording.attributes import coerce_name, without_attributes
+from heliograph.otel._recording.bound_copies import without_bound_copies
 from heliograph.otel._recording.bound_fields import BoundFields, fields_of_request, is_request
 from heliograph.otel._recording.current_span import SAMPLED
 from heliograph.otel._recording.demand import announce_receiver
@@ -211,7 +213,7 @@ class _QueueingSpanProcessor(SynchronousMultiSpanProcessor):
 
     def on_start(self, span: Span, parent_context: Context | None = None) -> None:
         if is_request(span.kind, span.parent, span.attributes):
-            span.request = HandledRequest()  # type: ignore[attr-defined] # SDK spans have no slots
+            span.request = HandledRequest(span.kind)  # type: ignore[attr-defined] # it has no slots
         if ever_bound:
             added = self.bound.add({}, span.attributes or {})
             span.set_attributes(added)
@@ -371,7 +373,10 @@ class _QueueingLogProcessor(LogRecordProcessor):
         if (max_length := _max_length_of(log_record)) is not None:
             record.body = current_redactor().body(record.body, max_length)
         if ever_bound:
-            record.attributes = self.bound.add(dict(record.attributes or {}))
+            own = record.attributes or {}
+            if "opentelemetry.instrumentation.structlog" in sys.modules:
+                own = without_bound_copies(own)
+            record.attributes = self.bound.add(dict(own))
         if not PROCESS_INITIALIZED[0]:
             restart_after_fork()
         log_record.resource = self.resource or log_record.resource

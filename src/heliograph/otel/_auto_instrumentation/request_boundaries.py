@@ -2,23 +2,25 @@
 """Make the spans of web instrumentations start and end with their requests.
 
 A request's span starts before the framework's first hook, and ends when the body is closed or the
-client disconnects. A request never inherits the span or the bound fields of one that has ended.
+client disconnects.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from contextlib import suppress
-from contextvars import ContextVar
 from functools import partial, wraps
 from inspect import iscoroutinefunction
 from typing import Any, Final
 
-from opentelemetry.context import Context, attach, detach, get_current
+from opentelemetry.trace import INVALID_SPAN
 
-from heliograph._core.context import leave_ended_scopes
-from heliograph.otel._auto_instrumentation.streamed_bodies import AsyncBody, SyncBody
+from heliograph.otel._auto_instrumentation.streamed_bodies import (
+    AsyncBody,
+    SyncBody,
+    wrap_django_body,
+)
 from heliograph.otel._process.hooks import guarded, hook
 
 _CLIENT_CLOSED_REQUEST: Final = 499
@@ -26,43 +28,6 @@ _CLIENT_CLOSED_REQUEST: Final = 499
 _STREAMING_FEATURE: Final = "Tracing streamed responses"
 
 _patched_classes: Final[set[type]] = set()
-_server_context: Final[ContextVar[Context | None]] = ContextVar("heliograph_server", default=None)
-"""During an ASGI request, the OpenTelemetry context that the server called the application in."""
-
-
-def _needs_patch(owner: type) -> bool:
-    """Return True the first time that this is called for a class."""
-    is_new = owner not in _patched_classes
-    _patched_classes.add(owner)
-    return is_new
-
-
-@hook("request_boundaries")
-def isolate_asgi_requests(application: Any) -> None:
-    """Patch an ASGI application class so that a request discards an ended request's context.
-
-    When asyncio resumes reading from a socket, as it does during an upload, the connection adopts
-    the request's context (python/cpython#140947). Later requests on that connection inherit it.
-    """
-    if not _needs_patch(application):
-        return
-    original_call = application.__call__
-
-    @wraps(original_call)
-    async def call_isolated(self: Any, scope: Any, receive: Any, send: Any) -> None:
-        server_context, token = _server_context.get(), None
-        if server_context is None:
-            _server_context.set(get_current())
-        elif leave_ended_scopes():
-            token = attach(server_context)
-        try:
-            await original_call(self, scope, receive, send)
-        finally:
-            _server_context.set(server_context)
-            if token is not None:
-                detach(token)
-
-    application.__call__ = call_isolated
 
 
 @hook("request_boundaries")
@@ -92,7 +57,7 @@ def cover_flask_requests(application: Any) -> None:
             return
         if isinstance(body, ClosingIterator) and response.content_length is not None:
             return
-        if (span := flask.request.environ.get(_ENVIRON_SPAN_KEY)) is not None:
+        if _is_traced(span := flask.request.environ.get(_ENVIRON_SPAN_KEY)):
             with guarded(_STREAMING_FEATURE):
                 response.response = SyncBody(span, iter(body), getattr(body, "close", lambda: None))
 
@@ -110,14 +75,14 @@ def cover_django_requests() -> None:
     """Make Django's spans cover disconnects, errors in middleware and streamed bodies."""
     from asyncio import CancelledError
 
-    from django.core.handlers.asgi import ASGIHandler  # type: ignore[import-untyped] # no stubs
     from django.core.signals import got_request_exception  # type: ignore[import-untyped] # no stubs
     from django.http import HttpResponse  # type: ignore[import-untyped] # no stubs
     from opentelemetry.instrumentation.django.middleware import otel_middleware
 
     [middleware] = filter(_is_django_middleware, vars(otel_middleware).values())
-    if not _needs_patch(middleware):
+    if middleware in _patched_classes:
         return
+    _patched_classes.add(middleware)
     try:
         span_key = middleware._environ_span_key
         exception_key = middleware._environ_exception_key
@@ -148,14 +113,14 @@ def cover_django_requests() -> None:
                 end_request(self, request, HttpResponse(status=status))
             raise
         _record_django_route(self, request)
-        # Wrapping a file would disable sendfile.
-        if response.streaming and getattr(response, "file_to_stream", None) is None:
-            _trace_django_body(span, response)
+        if response.streaming and _is_traced(span):
+            with guarded(_STREAMING_FEATURE):
+                body_class = AsyncBody if getattr(response, "is_async", False) else SyncBody
+                wrap_django_body(response, partial(body_class, span))
         return response
 
     _wrap_get_response(middleware, respond)
     got_request_exception.connect(remember_exception, weak=False)
-    isolate_asgi_requests(ASGIHandler)
 
 
 def _is_django_middleware(member: object) -> bool:
@@ -197,18 +162,6 @@ def _record_django_route(middleware: Any, request: Any) -> None:
     request.resolver_match = None  # outer middleware may check whether a view was reached
 
 
-@guarded(_STREAMING_FEATURE)
-def _trace_django_body(span: Any, response: Any) -> None:
-    # The public `streaming_content` refers to the response. That cycle would keep a discarded
-    # response, and thus its span, open until the next garbage collection.
-    chunks, closers = response._iterator, response._resource_closers
-    body_class = AsyncBody if hasattr(chunks, "__anext__") else SyncBody
-    body = body_class(span, chunks, partial(_close_all, closers))
-    response._resource_closers = []
-    response.streaming_content = body  # Django registers its `close`
-
-
-def _close_all(closers: Iterable[Callable[[], object]]) -> None:
-    for close in closers:
-        with suppress(Exception):  # as Django does
-            close()
+def _is_traced(span: Any) -> bool:
+    """Return whether a request has its own span. A no-op tracer's may be shared by all requests."""
+    return span is not None and span is not INVALID_SPAN

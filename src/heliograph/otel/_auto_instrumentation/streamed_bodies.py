@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Keep a request's span open and current while the server iterates over its streamed body.
+"""Keep a request's span and bound fields current while the server iterates over its body.
 
 The instrumentations of Flask and Django end the span when the view returns. The work of producing
 the body would then be missing from the span, and its queries would start new traces.
@@ -7,14 +7,15 @@ the body would then be missing from the span, and its queries would start new tr
 
 from __future__ import annotations
 
-from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from collections.abc import Callable, Generator, Iterable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
 from typing import Any, Final, Self
 
 from opentelemetry.context import attach, detach, get_current
 from opentelemetry.trace import StatusCode, set_span_in_context
 
-from heliograph._core.context import SavedBindings
+from heliograph._core.context import SavedBindings, Scope
 from heliograph.otel._recording.exceptions import message_of
 
 _EXHAUSTED: Final = (StopIteration, StopAsyncIteration)
@@ -113,3 +114,51 @@ class AsyncBody(_Body):
     async def __anext__(self) -> Any:
         with self._in_request():
             return await anext(self._chunks)
+
+
+class ScopedBody:
+    """Takes over a request's scope, resumes it for each chunk, and ends it when it is closed."""
+
+    def __init__(self, scope: Scope, chunks: Iterator[Any], close: Callable[[], object]) -> None:
+        self._scope = scope
+        self._chunks = chunks
+        self._close = close
+        self._bindings = SavedBindings()
+        scope.leave()
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Any:
+        self._bindings.swap()
+        try:
+            return next(self._chunks)
+        finally:
+            self._bindings.swap()
+
+    def close(self) -> None:
+        """Close the body. Servers call this even if the client has disconnected."""
+        self._bindings.swap()
+        try:
+            self._close()
+        finally:
+            self._scope.end()
+            self._bindings.swap()
+
+
+def wrap_django_body(response: Any, wrap: Callable[[Any, Callable[[], None]], object]) -> bool:
+    """Replace a streamed response's body with `wrap(chunks, close)`, and return whether it was."""
+    if getattr(response, "file_to_stream", None) is not None:
+        return False  # wrapping a file would disable sendfile
+    # The public `streaming_content` refers to the response. That cycle would keep a discarded
+    # response, and thus its span, open until the next garbage collection.
+    body = wrap(response._iterator, partial(_close_all, response._resource_closers))
+    response._resource_closers = []
+    response.streaming_content = body  # Django registers its `close`
+    return True
+
+
+def _close_all(closers: Iterable[Callable[[], object]]) -> None:
+    for close in closers:
+        with suppress(Exception):  # as Django does
+            close()

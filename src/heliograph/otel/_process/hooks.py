@@ -20,8 +20,9 @@ Hooks:
     spawn: Makes `spawn` and `forkserver` children call `configure` when they start.
     log_fields: Wraps `Logger.callHandlers` to add four `otel*` fields and the bound fields to every
         log record. Importing `heliograph.otel` wraps `Formatter.formatMessage` to supply defaults,
-        which only the environment variable prevents. If disabled, `OTEL_PYTHON_LOG_CORRELATION` is
-        ignored.
+        which only the environment variable prevents. Once an object is bound, wraps
+        `QueueHandler.enqueue` and `SocketHandler.makePickle`. If disabled,
+        `OTEL_PYTHON_LOG_CORRELATION` is ignored.
     log_export: Wraps `Logger.callHandlers`, `Handler.handle` and `Handler.__init__`. If
         `logging.handlers` or loguru is imported, also searches the heap for instances of
         `LoggingHandler` and `QueueListener`.
@@ -35,10 +36,13 @@ Hooks:
     existing_objects: Scans the heap for applications and engines, rebinds instrumented functions
         that modules have already imported, and warns about earlier Kafka clients and taskiq
         brokers.
-    request_boundaries: Wraps the ASGI and Django instrumentations' middleware, Django's
-        `ASGIHandler.__call__`, Starlette's `RedirectResponse.__call__`, and streamed bodies.
-        Connects to Flask's and Django's signals, and reorders the Flask instrumentation's hooks. If
-        disabled, request spans can be missing, end early, or join an earlier request.
+    request_boundaries: Wraps the ASGI and Django instrumentations' middleware, Starlette's
+        `RedirectResponse.__call__`, and streamed bodies. Connects to Flask's, Django's and Celery's
+        signals, and reorders the Flask instrumentation's hooks. For `bind`, even with
+        `OTEL_SDK_DISABLED`, wraps `FastAPI.__call__`, `Starlette.__call__`, `Flask.__call__`,
+        `ASGIHandler.__call__`, `BaseHandler.get_response`, and Celery's `trace.send_prerun` and
+        `trace.send_postrun`. If disabled, request spans can be missing, end early, or join an
+        earlier request, and `bind` without `with` needs a span.
     prometheus_client: Patches prometheus_client's registry and the classes of its metrics. Adds a
         `sys.meta_path` finder until it is imported, and a fork hook that runs in the child.
     live_page: Only the live page installs this hook. Wraps the SDK's `TracerProvider.get_tracer`
@@ -48,7 +52,8 @@ Hooks:
         and `heliograph-end`, registers fork hooks, and wraps OpenTelemetry's global propagator
         unless `propagate=False`. With `auto_instrument=True`, it sets the global providers, which
         register their own exit handlers. Importing heliograph registers an `atexit` handler that is
-        idle until then.
+        idle until then. With `thread_inherit_context`, `bind` and `configure` wrap `Thread.start`,
+        so that threads don't inherit the bound fields and the current span.
 
 When the last bridge has shut down, and no live page is recording, the threads stop. The propagator
 and the hooks `signals`, `atexit`, `os_exit`, `spawn`, `log_export` and `live_page` are then

@@ -8,31 +8,43 @@ that any of them binds.
 
 from __future__ import annotations
 
-import sys
 import weakref
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, Final
 
 from opentelemetry.context import Context, get_current
-from opentelemetry.trace import get_current_span
+from opentelemetry.trace import SpanKind, get_current_span
 
-from heliograph._core.context import MAX_BOUND_FIELDS, Overrides, Scope
+from heliograph._core.context import MAX_BOUND_FIELDS, Overrides, Scope, leave_answered_scopes
+from heliograph._util.libraries import in_anyio_worker_thread
 
 _CONFLICTING: Final = object()
 
 
 class HandledRequest(Scope):
-    """The binding scope of an incoming request or message."""
+    """The binding scope of an incoming request or message.
 
-    __slots__ = ("_bound", "_open_overrides", "_outer_context")
+    Attributes:
+        is_held: Whether the scope outlasts its span, because the framework's scope will end it.
+    """
 
-    def __init__(self) -> None:
+    __slots__ = ("_bound", "_open_overrides", "_outer_context", "is_held")
+
+    def __init__(self, kind: SpanKind = SpanKind.CONSUMER) -> None:
+        if kind is SpanKind.SERVER:  # its connection may have an earlier request's context
+            leave_answered_scopes()
         super().__init__()
+        self.is_held = False
         self._bound: dict[str, Any] = {}
         self._open_overrides: dict[int, Overrides] = {}  # by `id`
         # A strong reference could chain each message to the span of the previous one.
         self._outer_context: weakref.ref[Context] | None = None
+
+    def end(self) -> None:
+        """End the scope, unless it is held."""
+        if not self.is_held:
+            super().end()
 
     def bound(self) -> Mapping[str, Any]:
         """Return the fields that were bound in any of the request's contexts.
@@ -93,7 +105,7 @@ class HandledRequest(Scope):
 
     def shares_bindings(self) -> bool:
         """Return whether a task of this request is awaiting the current thread."""
-        return not self.has_ended and _in_anyio_worker_thread()
+        return not self.has_ended and in_anyio_worker_thread()
 
 
 def _are_equal(one: object, other: object) -> bool:
@@ -101,16 +113,3 @@ def _are_equal(one: object, other: object) -> bool:
         return one is other or bool(one == other)
     except Exception:  # noqa: BLE001 - a custom `__eq__` can raise anything
         return False
-
-
-def _in_anyio_worker_thread() -> bool:
-    """Return whether this thread runs a function on behalf of a task, as for `def` in FastAPI.
-
-    AnyIO runs such a function in a copy of the task's context, so the task would not see its
-    bindings unless they are shared.
-    """
-    if "anyio" not in sys.modules:
-        return False
-    from threading import current_thread
-
-    return type(current_thread()).__module__.startswith("anyio.")

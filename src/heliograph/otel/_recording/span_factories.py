@@ -122,7 +122,7 @@ def builtin_span_factory(
         else:
             span = create_unsampled_span(trace_id, span_id, bits, state, start_time)
         if for_request:
-            span.request = HandledRequest()
+            span.request = HandledRequest(kind)
         return span
 
     return create_span
@@ -155,7 +155,7 @@ def tracer_span_factory(
         span = ProviderSpan(inner, attributes, start_time, metadata)
         span.conversion = conversion
         if is_entry_kind or _has_remote_span(previous):
-            span.request = HandledRequest()
+            span.request = HandledRequest(kind)
         return span
 
     return create_span

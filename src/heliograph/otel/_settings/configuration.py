@@ -270,6 +270,7 @@ def resolve_settings(
         options, env = _apply_config_file(file, options, env, strict=strict)
         propagators = usable_propagators(env)
     disabled = bool(env.flag("OTEL_SDK_DISABLED"))
+    auto_instrument = options.auto_instrument or bool(env.flag("HELIOGRAPH_AUTO_INSTRUMENT"))
     if disabled:
         env = Environment({})  # all other variables are ignored
     elif PROPAGATORS_ERROR is not None:
@@ -315,7 +316,7 @@ def resolve_settings(
         disk_buffer=disk_buffer,
         shows_metrics=has_metrics and not disabled,
         multiprocess_dir=multiprocess_dir,
-        auto_instrument=options.auto_instrument or bool(env.flag("HELIOGRAPH_AUTO_INSTRUMENT")),
+        auto_instrument=auto_instrument,
         on_demand=_is_on_demand(options, env, destinations),
         tail_sampling=options.tail_sampling,
         health_checks=_health_checks(options, env),

@@ -1,0 +1,166 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Bound fields last for exactly one request or task, with any tracing settings."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import json
+from pathlib import Path
+
+import pytest
+from opentelemetry import baggage, context
+from opentelemetry.trace import SpanKind
+
+from heliograph import bind, bound
+from heliograph.otel._auto_instrumentation.framework_scopes import _scope_asgi
+from heliograph.otel._recording.handled_request import HandledRequest
+from tests.support.exporting import run_script
+
+WORKLOAD = Path(__file__).with_name("tenant_workload.py")
+STEPS = (
+    *("fastapi", "fastapi background", "fastapi block background"),
+    *("starlette background", "asgi background", "flask", "flask body", "celery"),
+    *("django asgi", "django asgi body", "django wsgi", "django wsgi body"),
+)
+LAST_CHUNK = {"type": "http.response.body"}
+
+
+@pytest.mark.thorough
+@pytest.mark.parametrize(
+    ("signals", "variables"),
+    [
+        pytest.param(["traces"], {}, id="traced"),
+        pytest.param(["traces"], {"OTEL_SEMCONV_STABILITY_OPT_IN": "http"}, id="native"),
+        pytest.param(["traces"], {"OTEL_PYTHON_EXCLUDED_URLS": ".*"}, id="excluded"),
+        pytest.param(["metrics"], {}, id="metrics"),
+        pytest.param([], {"OTEL_SDK_DISABLED": "true"}, id="disabled", marks=pytest.mark.security),
+    ],
+)
+def test_tenant_labels_all_of_its_request_and_nothing_else(signals, variables):
+    completed = run_script(WORKLOAD, *signals, **variables)
+
+    seen = json.loads(completed.stdout)
+    assert set(seen.pop("afterward")) == {None}
+    assert seen == {step: ["acme", None, None] for step in STEPS}
+    assert "did not bind" not in completed.stderr
+
+
+async def call(handle, kind="http"):
+    """Call a patched ASGI application that passes its `send` function to `handle`."""
+
+    async def application(self, scope, receive, send):
+        await handle(send)
+
+    async def send(message):
+        pass
+
+    await _scope_asgi(application)(None, {"type": kind}, None, send)
+
+
+async def read_fields():
+    """Return the fields and the baggage that a new request starts with."""
+    seen = []
+
+    async def handle(send):
+        seen.append({**bound(), **baggage.get_all()})
+
+    await call(handle)
+    return seen[0]
+
+
+def test_fields_outlast_a_span_that_ends_with_the_response():
+    async def handle(send):
+        span = HandledRequest()
+        bind(tenant="acme")
+        await send(LAST_CHUNK)
+        span.end()
+        bind(job="mail")
+        assert bound() == {"tenant": "acme", "job": "mail"}
+
+    async def serve():
+        await call(handle)
+        assert bound() == {}
+
+    asyncio.run(serve())
+
+
+@pytest.mark.security
+def test_message_span_in_a_background_task_still_ends_its_fields():
+    async def handle(send):
+        await send(LAST_CHUNK)
+        message = HandledRequest()
+        bind(tenant="acme")
+        message.end()
+        assert bound() == {}
+
+    asyncio.run(call(handle))
+
+
+@pytest.mark.security
+@pytest.mark.parametrize("is_traced", [True, False])
+def test_next_request_on_a_connection_inherits_nothing_during_a_background_task(is_traced):
+    async def behind_middleware():
+        with bind(request_id=2):
+            return await read_fields()
+
+    async def upload(send):
+        if is_traced:
+            HandledRequest()
+        bind(tenant="acme")
+        context.attach(baggage.set_baggage("user", "ada"))
+        with bind(step="upload"):
+            connection = contextvars.copy_context()
+            await send(LAST_CHUNK)
+            inherited = await asyncio.create_task(behind_middleware(), context=connection)
+        assert inherited == {"request_id": 2}
+
+    asyncio.run(call(upload))
+
+
+@pytest.mark.security
+def test_only_a_server_span_discards_the_fields_of_a_request_that_has_been_answered():
+    def start_span(kind):
+        HandledRequest(kind)
+        return bound()
+
+    async def upload(send):
+        bind(tenant="acme")
+        await send(LAST_CHUNK)
+        assert contextvars.copy_context().run(start_span, SpanKind.SERVER) == {}
+        assert contextvars.copy_context().run(start_span, SpanKind.CONSUMER) == {"tenant": "acme"}
+
+    asyncio.run(call(upload))
+
+
+def test_request_that_an_application_sends_to_itself_inherits_its_fields():
+    async def handle(send):
+        bind(tenant="acme")
+        await send({**LAST_CHUNK, "more_body": True})
+        assert await read_fields() == {"tenant": "acme"}
+
+    asyncio.run(call(handle))
+
+
+def test_enclosing_span_receives_the_fields_that_last_until_the_end():
+    async def handle(send):
+        bind(tenant="acme")
+        with bind(tenant="partner"):
+            assert span.bound() == {}
+
+    span = HandledRequest()
+    asyncio.run(call(handle))
+    span.end()
+
+    assert span.bound() == {"tenant": "acme"}
+
+
+@pytest.mark.security
+def test_lifespan_is_not_an_owner(caplog):
+    async def start(send):
+        bind(tenant="acme")
+        assert bound() == {}
+
+    asyncio.run(call(start, "lifespan"))
+
+    assert "only while traces are enabled" in caplog.text
