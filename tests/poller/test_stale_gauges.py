@@ -171,6 +171,22 @@ def test_polls_that_a_hanging_call_prevents_are_failures(telemetry):
         assert values(aggregate) == {}
 
 
+@virtual_time
+async def test_polls_that_overlap_a_healthy_call_are_not_failures(telemetry):
+    async def measure():
+        return await asyncio.sleep(1, {"waiting": 9})
+
+    poller = Poller(telemetry=telemetry)
+    poller.add(EVENT, measure)
+    with metrics.Aggregate([WAITING], telemetry=telemetry) as aggregate:
+        await poller.poll_async()
+        running = asyncio.create_task(poller.poll_async())
+        await asyncio.sleep(0.1)
+        assert [await poller.poll_async() for _ in range(3)] == [{}, {}, {}]
+        assert values(aggregate) == {("waiting",): 9}
+        await running
+
+
 @pytest.mark.parametrize("workers", ["last", "live_last", "sum"])
 def test_healthy_workers_value_stays_until_it_fails_too(tmp_path, workers):
     first, second = (FakeWorker(tmp_path, replace(WAITING, workers=workers)) for _ in range(2))

@@ -17,7 +17,7 @@ from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from heliograph._core import spans
-from heliograph._core.context import bound, ever_bound
+from heliograph._core.context import bound
 from heliograph._core.policy import record as policy_record
 from heliograph._secret_patterns.urls import redacted_urls
 from heliograph._util.gauge_owners import GaugeOwner, current_owner, gauge_tables
@@ -612,10 +612,9 @@ class Table:
             return tuple([part for part in key if part[0] in attributes]), attributes, invalid
         values_of = definition.tag_values
         tag_source = metadata if values_of is None else values_of(metadata)
-        if ever_bound:
-            for tag in definition.tags:
-                if tag_source.get(tag.key) is None:
-                    self.note_missing_tag(tag.key)
+        for tag in definition.tags:
+            if tag_source.get(tag.key) is None:
+                self.note_missing_tag(tag.key)
         if redaction.urls:
             tag_source = redact_url_fields(tag_source, redaction.urls)
         if redaction.tags:
