@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Recognition of other libraries' exceptions."""
+"""Recognition of other libraries' exceptions and threads."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from heliograph._util.libraries import find_loaded, is_successful_exit
+from heliograph._util.libraries import find_loaded, in_anyio_worker_thread, is_successful_exit
 
 
 class TyperExit(RuntimeError):
@@ -27,3 +27,9 @@ def test_typer_exit_is_successful_only_with_status_0(monkeypatch: pytest.MonkeyP
 
 def test_name_in_a_module_that_is_not_loaded_is_not_found() -> None:
     assert find_loaded("not_loaded.errors.Timeout") is None
+
+
+def test_thread_is_not_an_anyio_worker_unless_anyio_is_imported(monkeypatch):
+    monkeypatch.delitem(sys.modules, "anyio", raising=False)
+
+    assert not in_anyio_worker_thread()
