@@ -307,7 +307,7 @@ def named(metadata):
 
 def configure():
     functions = {"named": named, "lambda": lambda _: True, "object": operator.itemgetter("grain")}
-    otel.configure("none", service_name="mill", catalogs=["mill.yaml"], metrics=[
+    otel.configure("none", service_name="mill", catalogs=["mill.yaml", "heliograph"], metrics=[
         metrics.counter("mill.plain", event="mill.jammed"),
         metrics.counter("mill.kept", event="depot.sent", keep=functions[sys.argv[1]]),
     ])
