@@ -76,6 +76,30 @@ def test_faults_and_outages_cause_exactly_the_expected_notifications(promtool, a
     assert [str(outcome) for outcome in outcomes if outcome.problem] == []
 
 
+def test_short_alarm_is_reported_after_a_restart_and_not_repeated_after_an_outage(
+    promtool, tmp_path
+):
+    groups = yaml.safe_load((EXAMPLE / "rules.yaml").read_text())["groups"]
+    names = ("heliograph-heartbeat", "heliograph-missed-alarms")
+    groups = [group for group in groups if group["name"] in names]
+    rules = tmp_path / "rules.json"
+    # An hour stands in for a day, because promtool would take minutes to evaluate a week.
+    rules.write_text(re.sub(r"\[(\d)d]", r"[\1h]", json.dumps({"groups": groups})))
+    day = 60  # samples
+    values = {
+        "restarted": f"1x{9 * day - 2} _ 0 1x9",
+        "restarted-two-days-ago": f"1x{7 * day - 1} _x{2 * day - 1} 0 1x9",
+        "restarted-eight-days-ago": f"1x{day - 1} _x{8 * day - 1} 0 1x9",
+        "back-without-an-alarm": f"1x{6 * day - 1} _x{3 * day} 1x9",
+        "unchanged": f"1x{9 * day + 9}",
+    }
+    inputs = [series("gateway_alarms_total", site, samples) for site, samples in values.items()]
+
+    alerts = firing_alerts(promtool, [rules], inputs, [9 * day + 5], interval_s=60)
+
+    assert {alert.labels.get("job") for alert in alerts} == {None, *list(values)[:3]}
+
+
 def test_device_rules_notify_once_per_site(promtool, alertmanager):
     meter = {"gateway_device_name": "meter", "gateway_device_mapping": "voltage"}
     inputs = [series("gateway_device_value", site, "262x100", **meter) for site in ("a", "b")]
