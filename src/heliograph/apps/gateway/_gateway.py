@@ -64,8 +64,8 @@ _SAMPLE_INTERVAL_S: Final = 5.0
 """How often the process and cluster node metrics are sampled."""
 _TICK_INTERVAL_S: Final = 1.0
 """How often the components are checked, and failed ones retried."""
-_ALARM_SYNC_TICKS: Final = 5
-"""The number of ticks between reconciliations of raised alarms with the other gateways."""
+_SYNC_TICKS: Final = 5
+"""The number of ticks between exchanges of raised alarms and clocks with the other gateways."""
 _RECLAIM_TICKS: Final = 60
 """The number of ticks between announcements of local devices that a peer has announced too. A peer
 that stops during a partition causes no change of membership. Both sides take turns for as long as
@@ -378,7 +378,8 @@ class Gateway:
             if peers is not None:
                 self._components.update("peer", peers.seed_errors)
                 self._fleet.report()
-                if ticks % _ALARM_SYNC_TICKS == 0:
+                if ticks % _SYNC_TICKS == 0:
+                    peers.send_clock()
                     peers.query_alarms(self._alarm_watch.remote_alarms())
                     peers.remind(self._alarm_watch.local_alarms())
                 if self._publisher is not None and ticks % _RECLAIM_TICKS == 0:

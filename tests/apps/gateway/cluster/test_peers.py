@@ -16,6 +16,7 @@ import pytest
 
 from heliograph.apps.gateway._alarms import Alarm
 from heliograph.apps.gateway._cluster.device_assignment import DeviceIdentity
+from heliograph.apps.gateway._cluster.message_delays import MessageDelays
 from heliograph.apps.gateway._cluster.peers import INBOX, Peers
 from heliograph.apps.gateway._config.gateway_config import WriteRule
 from heliograph.apps.gateway._writes.set_points import SetPoints
@@ -274,6 +275,42 @@ async def test_set_points_that_the_network_delayed_keep_their_order(tmp_path: Pa
     set_points.receive(lease_message(32, age_s=3))
     set_points.receive(lease_message(10, age_s=1))
     assert [point.value for point in set_points] == [10]
+
+
+@pytest.mark.parametrize(("delay_s", "skew_s", "expected"), [(3, 0, 10), (0, 3, 32), (3, 900, 10)])
+@virtual_time
+async def test_network_delay_is_not_taken_for_clock_skew(
+    tmp_path: Path, delay_s: int, skew_s: int, expected: int
+) -> None:
+    one, two = Node("a@127.0.0.1"), Node("b@127.0.0.1")
+    set_points = create_set_points(tmp_path / "a")
+    a, b = RecordingPeers(one, set_points=set_points), RecordingPeers(two)
+    async with one, two, running(a, b), asyncio.timeout(WAIT_TIMEOUT_S):
+        await one.sync_join(two.name, two.listen_addrs[0])
+        await a.wait_for_peers(two.name)
+        await b.wait_for_peers(one.name)
+        set_points.receive({**lease_message(10, age_s=1), "now": time.time(), "from": "c"})
+
+        sent_at = time.monotonic() - delay_s
+        message = {**lease_message(32, age_s=delay_s + skew_s), "monotonic": sent_at}
+        await two.send(one.name, INBOX, json.dumps(message).encode(), ack=True)
+        b.peers.broadcast(ALARM)  # arrives after the set point
+        await a.received_alarms.get()
+
+    assert [point.value for point in set_points] == [expected]
+
+
+@virtual_time
+async def test_lasting_change_of_the_clock_offset_is_not_taken_for_a_delay() -> None:
+    delays = MessageDelays()
+    assert delays.measure(time.monotonic() - 500) == 0
+    delays.add_sample(time.monotonic() - 500)
+    assert delays.measure(time.monotonic() - 503) == pytest.approx(3)
+
+    for _ in range(12):
+        delays.add_sample(time.monotonic() - 503)
+
+    assert delays.measure(time.monotonic() - 503) == pytest.approx(0, abs=0.01)
 
 
 @pytest.mark.parametrize("slow_clock", ["local", "sender"])

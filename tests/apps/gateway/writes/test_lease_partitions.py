@@ -167,6 +167,20 @@ async def test_standby_that_reconnects_during_a_write_learns_of_its_rejection(tm
             assert set(device.written) == {("limit", 32), ("limit", SAFE)}
 
 
+@virtual_time
+async def test_lease_that_reaches_the_standby_late_keeps_its_expiry(tmp_path):
+    with faulty_network() as network:
+        async with pair_with_a_lease(tmp_path) as (device, active, standby):
+            await asyncio.sleep(60)
+            network.stall(active.gateway.name, standby.gateway.name, 2.5)
+            await write_limit(active, 16)
+            expires_at = time.monotonic() + LEASE_S
+            await asyncio.sleep(5)
+            await active.abort()
+            await asyncio.sleep(expires_at + 1.5 - time.monotonic())
+            assert device["limit"] == SAFE
+
+
 @pytest.mark.parametrize("renews", [False, True])
 @virtual_time
 async def test_repeats_pause_after_a_failover_and_a_reset_until_renewal_or_expiry(tmp_path, renews):

@@ -12,6 +12,7 @@ message is a JSON binary, sent with acknowledgment to the registered name `helio
 - `doubt`: asks whether an alarm is still raised.
 - `reminder`: an alarm is still raised.
 - `set_point`: a written value and its lease.
+- `clock`: sent periodically, so that the delay of a `set_point` can be measured.
 - `look`: requests the recipient's device values, for the web page.
 - `shown` and `traffic`: the responses to `look`.
 """
@@ -34,6 +35,8 @@ from heliograph.apps.gateway._cluster.device_assignment import (
     File,
     differing_devices,
 )
+from heliograph.apps.gateway._cluster.message_delays import MessageDelays
+from heliograph.apps.gateway._config.alarm_limits import to_finite_float
 from heliograph.apps.gateway._config.gateway_config import Cluster
 from heliograph.catalog import ConfigError
 from heliograph.partisan import (
@@ -211,6 +214,8 @@ class Peers:
         self._partial_polls: dict[str, frozenset[str]] = {}
         """The polled devices received so far from each gateway's multipart message."""
         self.living: set[str] = set()
+        self._delays: dict[str, MessageDelays] = {}
+        """By the name of a living gateway."""
         self.stopping: set[str] = set()
         self.handshake_done = asyncio.Event()
         self.seed_errors = {}
@@ -266,6 +271,11 @@ class Peers:
         """Send a set point to the other gateways, since one of them may take over the device."""
         for name in sorted(self.living):
             self._send(name, {"kind": "set_point", **point.to_message()})
+
+    def send_clock(self) -> None:
+        """Let the other gateways sample this one's clock. Call every five seconds."""
+        for name in sorted(self.living):
+            self._send(name, {"kind": "clock"})
 
     def query_alarms(self, alarms: Iterable[Alarm]) -> None:
         """Ask the gateways that poll the affected devices whether these alarms are still raised."""
@@ -388,6 +398,7 @@ class Peers:
     def _on_down(self, name: str) -> None:
         self.living.discard(name)
         self.stopping.discard(name)
+        self._delays.pop(name, None)
         self.polled.pop(name, None)
         self.remote_devices.pop(name, None)
         self._partial_polls.pop(name, None)
@@ -403,6 +414,7 @@ class Peers:
     def _on_hello(self, name: str) -> None:
         if name not in self.living:
             self.living.add(name)
+            self._delays[name] = MessageDelays()
             if name in self._seeds:  # it may have connected before the next attempt to join it
                 self.seed_errors.pop(self._describe_seed(name), None)
             self._send_alarms_and_set_points(name)
@@ -447,7 +459,8 @@ class Peers:
         )
 
     def _send(self, name: str, message: dict[str, Any]) -> None:
-        data = json.dumps({**message, "from": self._node.name}).encode()
+        envelope = {"from": self._node.name, "monotonic": time.monotonic()}
+        data = json.dumps(message | envelope).encode()
         with suppress(UnknownNodeError, NotConnectedError, NodeClosedError, QueueFullError):
             if not self._node.try_send(name, INBOX, data, ack=True):
                 _log.warning("the send queue for %s is full; dropped: %s", name, message)
@@ -483,6 +496,9 @@ class Peers:
                 if message["answer"]:
                     self._send_hello(source, request_reply=False)
                 self._on_hello(source)
+                self._sample_clock(source, message)
+            case "clock":
+                self._sample_clock(source, message)
             case "alarm":
                 self._on_alarm(Alarm.parse(message))
             case "reminder":
@@ -502,12 +518,22 @@ class Peers:
                 # its age is unknown. The current record follows `hello`.
                 pass
             case "set_point" if self._set_points is not None:
+                if (sent_at := self._find_send_time(source, message)) is not None:
+                    message["now"] += self._delays[source].measure(sent_at)  # as of its arrival
                 # Messages from before a partition are redelivered ahead of `hello`.
                 self._set_points.receive(message, delayed=source not in self.living)
             case "polls":
                 self._on_polls(source, message)
             case _:  # from a later version
                 _log.debug("%s sends %r", source, message["kind"])
+
+    def _find_send_time(self, source: str, message: dict[str, Any]) -> float | None:
+        """Return when a living gateway sent a message, which releases up to 0.12.0 omit."""
+        return to_finite_float(message.get("monotonic")) if source in self.living else None
+
+    def _sample_clock(self, source: str, message: dict[str, Any]) -> None:
+        if (sent_at := self._find_send_time(source, message)) is not None:
+            self._delays[source].add_sample(sent_at)
 
     def _on_file(self, source: str, message: dict[str, Any]) -> None:
         earlier = self.files.get(source, {}) if message["more"] else {}
