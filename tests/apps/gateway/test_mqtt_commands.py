@@ -13,6 +13,7 @@ import pytest
 import heliograph
 from heliograph.apps.gateway._config.value_shapes import Hours
 from heliograph.apps.gateway._mqtt import publisher
+from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection, Message
 from heliograph.modboss.virtual import Refuse
 from heliograph.testing import capture
 from tests.scenarios.gateway_plant import Broker as FakeBroker
@@ -153,17 +154,25 @@ async def test_command_is_not_written_by_default(
 
 
 @pytest.mark.parametrize(
-    ("steps", "is_written"),
+    ("steps", "written", "refused"),
     [
-        (["send"], True),
-        (["send", "crash"], True),
-        (["crash", "send"], False),
-        (["send to the standby", "crash"], False),  # as before a crash has been detected
+        (["limit=70"], [70], []),
+        (["limit=70", 1, "crash"], [70], []),
+        (["crash", "limit=70"], [70], []),
+        (["crash", "limit=70", "limit=0", "takeover", "limit=80"], [70, 0, 80], []),
+        (["crash", "dose=1", "limit=70"], [], [1, 70]),
+        (["limit=70", 1, "crash", "limit=80"], [70], [80]),
+        (["disconnect", "limit=70", 1, "crash"], [], [70]),  # as before a crash has been detected
     ],
+    ids=str,
 )
 @virtual_time
 async def test_command_in_a_cluster_is_either_written_or_reported(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, steps: list[str], is_written: bool
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    steps: list[str | int],
+    written: list[int],
+    refused: list[int],
 ) -> None:
     brokers = {name: FakeBroker() for name in ("g1@127.0.0.1", "g2@127.0.0.1")}
 
@@ -171,31 +180,37 @@ async def test_command_in_a_cluster_is_either_written_or_reported(
         broker = brokers[status_topic.split("/")[2]]
         return broker.connect(settings, client_id, status_topic, on_message)
 
+    def poller_of_pump(name: str) -> str | None:
+        return gateways[name].gateway.state()["devices"]["pump"]["gateway"]
+
     monkeypatch.setattr(publisher, "BrokerConnection", connect)
-    command = SimpleNamespace(name="limit", value=70)
-    async with serve_device(tmp_path, SCHEMA, writes={"limit": {}}) as (device, config):
+    schema = "holding_registers: {limit: {address: 1, mode: rw}, dose: {address: 5, mode: w}}"
+    async with serve_device(tmp_path, schema, writes={"limit": {}, "dose": {}}) as (device, config):
         config["mqtt"] = {"broker": "mqtt://127.0.0.1", "writes": True}
         async with run_cluster(tmp_path, dict.fromkeys(brokers, config)) as gateways:
             await asyncio.sleep(10)
-            standby, poller = sorted(
-                gateways,
-                key=lambda name: (
-                    gateways[name].gateway.state()["devices"]["pump"].get("state") == "ok"
-                ),
-            )
+            standby, poller = sorted(gateways, key=lambda name: poller_of_pump(name) == name)
             with capture("gateway.write.refused") as events:
                 for step in steps:
-                    if step == "crash":
-                        await gateways[poller].abort()
-                        del brokers[poller]
-                        continue
-                    for name in brokers if step == "send" else [standby]:
-                        brokers[name].send(command)
-                    await asyncio.sleep(1)
+                    match step:
+                        case int(seconds):
+                            await asyncio.sleep(seconds)
+                        case "disconnect":
+                            del brokers[poller]
+                        case "crash":
+                            await gateways[poller].abort()
+                            brokers.pop(poller, None)
+                            await async_wait_until(lambda: poller_of_pump(standby) is None)
+                        case "takeover":
+                            await async_wait_until(lambda: poller_of_pump(standby) == standby)
+                        case str():
+                            name, value = step.split("=")
+                            for broker in brokers.values():
+                                broker.send(SimpleNamespace(name=name, value=value))
                 await asyncio.sleep(10)
 
-    assert (device["limit"] == 70) is is_written
-    assert len(events) == (0 if is_written else 1)
+    assert [value for _, value in device.written] == written
+    assert sorted(int(event.metadata["new"]) for event in events) == refused
     assert all("send it again" in event.metadata["reason"] for event in events)
 
 
@@ -251,6 +266,36 @@ async def test_device_that_is_removed_during_a_restart_does_not_stay_online(
                 await asyncio.to_thread(subscriber.wait_for, "heliograph/renamed/status")
                 with Subscriber(broker) as newcomer:
                     assert await asyncio.to_thread(newcomer.wait_for, STATUS_TOPIC) == "offline"
+
+
+@pytest.mark.medium
+@real_time
+async def test_device_that_is_removed_after_a_crash_is_cleared_unless_it_has_moved(
+    tmp_path: Path, broker: Broker, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(publisher.Publisher, "_mark_devices_offline", lambda _: None)  # a crash
+    groups = {"all": {"every": 0.1, "repeat": 0.1}}
+    async with serve_device(tmp_path, SCHEMA, groups=groups) as (_, config):
+        config["mqtt"] = {"broker": broker.url}
+        config["devices"]["moved"] = {**config["devices"]["pump"], "unit": 2}
+        with Subscriber(broker) as subscriber:
+            async with run_gateway(tmp_path, config):
+                await asyncio.to_thread(subscriber.wait_for, STATUS_TOPIC)
+
+            subscribe = BrokerConnection.subscribe
+
+            def subscribe_and_receive(connection: BrokerConnection, topics: Any) -> None:
+                subscribe(connection, topics)
+                connection._deliver(Message("heliograph/moved/state", b"{}", retained=False))
+
+            monkeypatch.setattr(BrokerConnection, "subscribe", subscribe_and_receive)
+            async with run_gateway(tmp_path, {**config, "devices": {}}):
+                await async_wait_until(lambda: subscriber.payloads(STATUS_TOPIC) == ["online", ""])
+                stored = tmp_path / "gateway.topics"
+                await async_wait_until(lambda: stored.read_text() == "{}")
+
+    assert subscriber.payloads("heliograph/pump/state")[-1] == ""
+    assert "" not in subscriber.payloads("heliograph/moved/status")
 
 
 @pytest.mark.thorough

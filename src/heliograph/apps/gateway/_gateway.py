@@ -416,6 +416,8 @@ class Gateway:
         for name in sorted(names):
             self._polls.add_device(self.config.devices[name])
             self._alarm_watch.take_device(self.config.devices[name])
+            if self._publisher is not None:
+                self._publisher.take_device(name)
             events.DEVICE_TAKEN.execute(
                 {}, {"gateway": self.name, "device": name, "move": self._move_reason}
             )

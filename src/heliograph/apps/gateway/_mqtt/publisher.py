@@ -33,7 +33,9 @@ from heliograph.apps.gateway._fault_isolation import FaultIsolator
 from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection, Message
 from heliograph.apps.gateway._mqtt.buffer_directory import buffer_directory
 from heliograph.apps.gateway._mqtt.client_id import load_client_id
+from heliograph.apps.gateway._mqtt.device_topics import DeviceTopics
 from heliograph.apps.gateway._mqtt.discovery import Discovery
+from heliograph.apps.gateway._mqtt.held_commands import Command, HeldCommands
 from heliograph.apps.gateway._mqtt.home_assistant import DISCOVERY_TOPICS
 from heliograph.apps.gateway._mqtt.latest_values import DeviceValues
 from heliograph.apps.gateway._mqtt.missed_hours import MissedHours
@@ -130,10 +132,13 @@ class Publisher:
         """Whether each device's status topic currently reports `online`."""
         self._retained: set[str] = set()
         """The devices for which this gateway has published retained messages."""
+        self._device_topics = DeviceTopics(settings.name_file.with_suffix(".topics"))
+        self._device_topics.configure(settings.topic, config().devices.values())
         self._announced_counts: dict[str, int] = {}
         """The number of values of each device that have been announced to Home Assistant."""
         self._commands = _commands_by_topic(config(), settings)
         """This includes rules that a reload has removed, so that such writes are reported."""
+        self._held_commands = HeldCommands()
         self._connection_tasks: set[asyncio.Task[None]] = set()
         """The tasks that are canceled when the connection closes."""
         self._background_tasks: set[asyncio.Task[None]] = set()
@@ -162,6 +167,11 @@ class Publisher:
         else:
             self.sent += 1
             self._publish_state(reading.device, (reading.device, message))
+
+    def take_device(self, device: str) -> None:
+        """Write the commands that arrived during a device's handover, ahead of any later ones."""
+        for command in self._held_commands.pop(self._config().devices[device], self._set_points):
+            _start_task(self._write(command), self._background_tasks)
 
     def release_device(self, device: str) -> None:
         """Discard the state of a device that this gateway no longer polls."""
@@ -245,6 +255,7 @@ class Publisher:
             for device in self._latest:  # the broker may have lost its retained messages
                 self._republish(device)
             _start_task(self._replay_buffer(connection), self._connection_tasks)
+            _start_task(self._device_topics.clear_removed(connection), self._connection_tasks)
             if self._failure is not None:
                 await self._wait_until_stable(connection, self._failure)
             raise ConnectionError(await connection.ended())
@@ -264,7 +275,7 @@ class Publisher:
                     self._offline_buffer.add(*reading)
 
     def _mark_devices_offline(self) -> None:
-        """At shutdown, replace `online`, which a device that is then removed would keep forever.
+        """At shutdown, replace `online`, since the gateway may never start again.
 
         In a cluster, a peer takes over the status. With discovery, the next start clears it.
         """
@@ -364,13 +375,20 @@ class Publisher:
 
     # -- Incoming messages ------------------------------------------------------------------------
 
-    async def _write(self, message: Message) -> None:
-        """Write the value from a command topic to its device, subject to the write rules."""
-        device, mapping = self._commands[message.topic]
-        text = message.payload.decode("utf-8", "replace")
-        if self._config().cluster and self._poller_of(device) != self._config().name:
-            await self._report_if_unhandled(device, mapping, text)
+    def _on_command(self, command: Command) -> None:
+        """Write a command, or leave it to the gateway that polls its device."""
+        config = self._config()
+        poller = self._poller_of(command.device)
+        if config.cluster is None or poller == config.name:
+            _start_task(self._write(command), self._background_tasks)
             return
+        if poller is None:
+            self._held_commands.add(command)
+        _start_task(self._report_if_unhandled(command, poller), self._background_tasks)
+
+    async def _write(self, command: Command) -> None:
+        """Write the value from a command topic to its device, subject to the write rules."""
+        device, mapping, text, _ = command
         if not self._settings.writes:
             reason = "MQTT commands are disabled; set `mqtt.writes: true` and restart the gateway"
             error = RefusedError(ILLEGAL_FUNCTION, reason)
@@ -381,13 +399,12 @@ class Publisher:
             await self._set_points.submit(device, mapping, text, _WRITER)
             self._publish_written(device, mapping)
 
-    async def _report_if_unhandled(self, device: str, mapping: str, text: str) -> None:
+    async def _report_if_unhandled(self, command: Command, poller: str | None) -> None:
         """Report a command for another gateway's device if a handover may have lost it.
 
-        Writing it after the takeover could repeat a command that the previous gateway has sent.
+        If `poller` has failed, it may have written the command first, and even a newer value.
         """
-        poller = self._poller_of(device)
-        arrived_at = time.time()
+        device, mapping, text, arrived_at = command
         await asyncio.sleep(_PEER_WRITE_TIMEOUT_S)
         if poller is not None and poller == self._poller_of(device):
             return
@@ -422,8 +439,10 @@ class Publisher:
         if message.topic in self._commands:
             # A retained command is redelivered on every connect, long after it was intended.
             if not message.retained:
-                _start_task(self._write(message), self._background_tasks)
+                text = message.payload.decode("utf-8", "replace")
+                self._on_command(Command(*self._commands[message.topic], text, time.time()))
             return
+        self._device_topics.received(message)
         with self._faults.isolate(self._config().name, "Home Assistant discovery"):
             if self._discovery is not None and (device := self._discovery.received(message)):
                 _start_task(self._restore(device), self._connection_tasks)
@@ -435,6 +454,7 @@ class Publisher:
         if mqtt is not None and _account(mqtt) == _account(self._settings):
             self._settings = replace(self._settings, password=mqtt.password)
         self._commands |= _commands_by_topic(self._config(), self._settings)
+        self._device_topics.configure(self._settings.topic, self._config().devices.values())
         shared_devices = set[str]()
         if self._discovery is not None:  # first, because Home Assistant can't parse an empty state
             with self._faults.isolate(self._config().name, "Home Assistant discovery"):
