@@ -390,7 +390,7 @@ for count, own_port in (1, False), (2, False), (2, True):
 def test_workers_of_an_unknown_server_are_only_refused_on_a_shared_port() -> None:
     output = run_python("-c", FORKED_WORKERS)
 
-    assert re.findall(r"status=(\d+)", output) == ["200", "503", "200"], output
+    assert re.findall(r"status=(\d{3})", output) == ["200", "503", "200"], output
 
 
 REMOVED_GAUGES = """
