@@ -41,7 +41,7 @@ import multiprocessing, os, sys
 import heliograph
 from heliograph import otel, web
 
-otel.configure("none", service_name="mill", catalogs=["mill.yaml"])
+otel.configure("none", service_name="mill", catalogs=["mill.yaml", "heliograph"])
 
 def work():
     web.serve(int(os.environ["PORT"]))
