@@ -30,7 +30,7 @@ because the gateway rejects a write that other requests have held up for 30 s.
 
 The thresholds are the minimum of polls for 5-15 min, and the maximum for the watchdog's gap and the
 delay of `safe`. The latter doesn't apply if proxy clients or leases also send requests to the dead
-units, because a write can't pass a client's read, or a lease check of a unit that has only just
+units, because a write can't pass a client's read, or an earlier write to a unit that has only just
 fallen silent.
 """
 
