@@ -16,9 +16,11 @@ import itertools
 import logging
 import os
 import secrets
+import signal
 import sys
 import threading
 from collections.abc import Awaitable, Callable, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AbstractContextManager, suppress
 from http import HTTPMethod
 from pathlib import Path
@@ -155,31 +157,41 @@ async def count_modbus_read(setup: str, flush: Flush | None = None) -> None:
 
 
 def count_blocking_modbus(setup: str, flush: Flush | None = None) -> None:
-    """Count the calls of a `Device`, in a thread that has no event loop."""
+    """Count the calls of a `Device`, in the main thread of a daemon that handles SIGTERM."""
     from heliograph.modboss import Device, Schema, Tcp
 
     values = {f"r{address}": 7 for address in range(50)}
     common = {"type": "holding_register", "codec": "uint16", "mode": "rw"}
     mappings = [{"name": name, "address": address, **common} for address, name in enumerate(values)]
     transport = Tcp("127.0.0.1", int(os.environ["DEVICE_PORT"]), timeout=TIMEOUT_S)
-    with Device(Schema.from_mappings("Tank", mappings), transport) as device:
+    with (
+        Device(Schema.from_mappings("Tank", mappings), transport) as device,
+        ThreadPoolExecutor(3) as pool,
+        # Otherwise, a slow machine would hand the waiting threads' requests to the loop.
+        patch("heliograph.modboss._links.loan._MAX_TURN_WAIT_S", TIMEOUT_S),
+    ):
 
         def read(names: str) -> None:
             device.read(names)
+
+        def read_in_threads() -> None:
+            list(pool.map(lambda _: [device.read("r1") for _ in range(5)], range(3)))
 
         calls: dict[str, Callable[[], None]] = {"read": lambda: read("r1")}
         if flush is None:
             calls["read of 50 values"] = lambda: read("all")
             calls["write"] = lambda: device.write({"r1": 7})
             calls["write of 50 values"] = lambda: device.write(values)
+            calls["reads in 3 threads, 5 each"] = read_in_threads
         for name, call in calls.items():
             with suppress(StopIteration):  # `count` never suspends for these calls
                 count(f"sync Modbus {name}, {setup}", call, flush).send(None)
 
 
-async def blocking_modbus() -> None:
-    await asyncio.to_thread(count_blocking_modbus, "no handlers")
-    await asyncio.to_thread(count_blocking_modbus, "configure()", configure())
+def blocking_modbus() -> None:
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    count_blocking_modbus("no handlers")
+    count_blocking_modbus("configure()", configure())
 
 
 async def count_cluster_request(setup: str, flush: Flush | None = None) -> None:
@@ -549,4 +561,5 @@ if __name__ == "__main__":
     if not Path(heliograph.__file__).is_relative_to(os.environ["PYTHONPATH"]):
         sys.exit(f"imported {heliograph.__file__}, which is not in {os.environ['PYTHONPATH']}")
     gc.disable()
-    asyncio.run(GROUPS[sys.argv[1]]())
+    if (coroutine := GROUPS[sys.argv[1]]()) is not None:
+        asyncio.run(coroutine)

@@ -11,8 +11,12 @@ The rows marked "with configure()" also record spans and metrics, as in `reading
 
 from __future__ import annotations
 
+import signal
+import sys
+import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 from itertools import repeat
@@ -38,6 +42,7 @@ if TYPE_CHECKING:
 __all__ = ["rows"]
 
 CALLS_PER_ROUND = 300
+THREADS = 3
 WARM_UP_CALLS = 10  # a connection's first requests run on the background loop
 NAMES = [f"register_{address}" for address in range(50)]
 BY_HAND = "raw pymodbus with hand-written OpenTelemetry"
@@ -54,21 +59,40 @@ def rows(effort: Effort) -> Iterator[Row]:
         ModbusTcpClient("127.0.0.1", port=port) as client,
     ):
         yield from _plain_rows(device, client, effort)
+        yield from _daemon_rows(device, client, effort)
         yield from _telemetry_rows(device, client, effort)
 
 
 def _plain_rows(device: Device[Any], client: ModbusTcpClient, effort: Effort) -> Iterator[Row]:
-    for size, names, max_ratio in (("1 mapping", NAMES[0], 1.0), ("50 mappings", NAMES, 0.5)):
+    for size, names, max_ratio in (("1 mapping", NAMES[0], 0.9), ("50 mappings", NAMES, 0.5)):
         ours = _repeated(partial(device.read, names))
         theirs = _repeated(partial(_read, client, names))
         baseline = Baseline("pymodbus with decoding", theirs, None)
         yield from _compare(f"sync read {size}", ours, baseline, max_ratio, effort)
-    for size, count, max_ratio in (("1 mapping", 1, 1.5), ("50 mappings", 50, 1.0)):
+    for size, count, max_ratio in (("1 mapping", 1, 1.0), ("50 mappings", 50, 1.0)):
         values = dict.fromkeys(NAMES[:count], 7)
         ours = _repeated(partial(device.write, values))
         theirs = _repeated(partial(_write, client, values))
         baseline = Baseline("pymodbus with encoding", theirs, None)
         yield from _compare(f"sync write {size}", ours, baseline, max_ratio, effort)
+
+
+def _daemon_rows(device: Device[Any], client: ModbusTcpClient, effort: Effort) -> Iterator[Row]:
+    ours = _repeated(partial(device.read, NAMES[0]))
+    baseline = Baseline("pymodbus with decoding", _repeated(partial(_read, client, NAMES[0])), None)
+    previous = signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+    try:
+        yield from _compare("sync read with a SIGTERM handler", ours, baseline, 0.95, effort)
+    finally:
+        signal.signal(signal.SIGTERM, previous)
+    lock = threading.Lock()
+
+    def read_with_lock() -> None:
+        with lock:
+            _read(client, NAMES[0])
+
+    baseline = Baseline("pymodbus with decoding", _in_threads(_repeated(read_with_lock)), None)
+    yield from _compare(f"sync read in {THREADS} threads", _in_threads(ours), baseline, 1.5, effort)
 
 
 def _telemetry_rows(device: Device[Any], client: ModbusTcpClient, effort: Effort) -> Iterator[Row]:
@@ -109,6 +133,15 @@ def _repeated(call: Callable[[], object]) -> Side:
     def run(times: int) -> None:
         for _ in repeat(None, times):
             call()
+
+    return run
+
+
+def _in_threads(side: Side) -> Side:
+    def run(times: int) -> None:
+        shares = [len(range(index, times, THREADS)) for index in range(THREADS)]
+        with ThreadPoolExecutor(THREADS) as pool:
+            list(pool.map(side, shares))
 
     return run
 

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 _MBAP_HEADER: Final = struct.Struct(">HHHB")  # transaction ID, protocol ID (0), length, unit ID
 _MAX_RTU_FRAME_BYTES: Final = 256  # older bytes that have not formed a frame are noise
-_WRITE_RESPONSE_BYTES: Final = {
+WRITE_RESPONSE_BYTES: Final = {
     fc.WRITE_SINGLE_COIL: 5,
     fc.WRITE_SINGLE_REGISTER: 5,
     fc.WRITE_MULTIPLE_COILS: 5,
@@ -165,7 +165,7 @@ def response_size(pdu: bytes) -> int:
         for _ in range(pdu[6] if len(pdu) > 6 else 0):
             size += 2 + (pdu[size + 1] if len(pdu) > size + 1 else 0xFF)
         return size
-    return _WRITE_RESPONSE_BYTES.get(function, 0)
+    return WRITE_RESPONSE_BYTES.get(function, 0)
 
 
 def check_response(pdu: bytes) -> str:

@@ -67,9 +67,13 @@ class RequestReporter:
         self._stalled_by = None
         self._consecutive_timeouts.pop(unit_id, None)
         if RESPONSE_RECEIVED.handlers and sent_ns is not None:
-            response_time = time.monotonic_ns() - max(sent_ns, self._late.last_arrival_ns)
-            metadata: Any = {**self._server, "unit_id": unit_id}
-            RESPONSE_RECEIVED.execute({"response_time": response_time}, metadata)
+            self.emit_response(unit_id, sent_ns)
+
+    def emit_response(self, unit_id: int, sent_ns: int) -> None:
+        """Emit `modboss.response.received`. This may be called from any thread."""
+        response_time = time.monotonic_ns() - max(sent_ns, self._late.last_arrival_ns)
+        metadata: Any = {**self._server, "unit_id": unit_id}
+        RESPONSE_RECEIVED.execute({"response_time": response_time}, metadata)
 
     def report_failure(self, unit_id: int, sent_ns: int | None, error: DeviceError) -> None:
         """Report a failed request, and its response if the unit sent one."""
