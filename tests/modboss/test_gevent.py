@@ -110,3 +110,47 @@ def test_ctrl_c_at_any_point_is_raised_once_and_leaves_the_device_usable(
         output = run_python("-c", script, str(server.port), str(other_greenlets))
 
     assert int(output.splitlines()[-1]) > 100
+
+
+INTERRUPTED_CLIENT = """
+import sys
+import gevent
+from pymodbus.client import ModbusTcpClient
+
+class Kiln(Schema):
+    heat = holding_register(0, "uint16", mode="rw")
+
+def interrupt_the_worker(frame, event, _):
+    if event == "call" and frame.f_code.co_name == "_request_in_thread":
+        raise KeyboardInterrupt
+
+def poll():
+    try:
+        device.read("heat")
+    except BaseException as error:
+        print("poll:", type(error).__name__)
+
+device = Device(Kiln, ModbusTcpClient("127.0.0.1", port=int(sys.argv[1]), timeout=20), retry=None)
+device.read("heat")
+polling = gevent.spawn(poll)
+try:
+    sys.setprofile(interrupt_the_worker)  # Python removes it when it raises
+    polling.join()
+except KeyboardInterrupt:
+    print("main: KeyboardInterrupt")
+polling.join()
+device.write({"heat": 7})
+"""
+
+
+@pytest.mark.thorough
+def test_ctrl_c_in_a_pymodbus_clients_request_reaches_the_main_greenlet() -> None:
+    pytest.importorskip("gevent")
+    script = f"{PATCH}\n{IMPORT}\n{INTERRUPTED_CLIENT}"
+    virtual = VirtualDevice(raw={"holding_register": {0: [0]}})
+    with VirtualServer(virtual) as server:
+        output = run_python("-c", script, str(server.port))
+
+    # gevent prints the interrupted greenlet's traceback first.
+    assert output.splitlines()[-2:] == ["main: KeyboardInterrupt", "poll: LinkLostError"]
+    assert virtual.raw("holding_register", 0) == [7]

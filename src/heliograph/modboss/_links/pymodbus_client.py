@@ -295,6 +295,9 @@ class PymodbusClient(ABC):
                 self._state.late.expire(device_id)
                 self._record_missed(request, self._count_transmissions(request, started_at))
             raise fault from error
+        except KeyboardInterrupt, SystemExit:  # under gevent, a signal can interrupt the client
+            self._record_missed(request, self._count_transmissions(request, started_at))
+            raise
         finally:
             reported.reset(token)
         if "no_response_expected" in arguments:
