@@ -265,7 +265,7 @@ def database(foreign_tool, tmp_path):
 
 def test_alarm_is_reported_when_its_replay_is_an_hour_late(database):
     groups = yaml.safe_load((EXAMPLE / "rules.yaml").read_text())["groups"]
-    recording, alerting = groups[-1]["rules"]
+    *recordings, alerting = groups[-1]["rules"]
     heartbeat = {"__name__": "ALERTS", "alertname": "HeliographHeartbeat", "cluster": "external"}
 
     def counter(site, minutes, value):
@@ -275,9 +275,11 @@ def test_alarm_is_reported_when_its_replay_is_an_hour_late(database):
     def evaluate_at(store, *minutes):
         """Evaluate the rules as vmalert does, and return the sites for which the alert holds."""
         for minute in minutes:
-            results = store.query(recording["expr"], minute)
-            added = {"__name__": recording["record"], "cluster": "external"}
-            recorded = [(labels | added, {minute: value}) for labels, value in results]
+            recorded = []
+            for rule in recordings:
+                results = store.query(rule["expr"], minute)
+                added = {"__name__": rule["record"], "cluster": "external"}
+                recorded += [(labels | added, {minute: value}) for labels, value in results]
             store.write([*recorded, (heartbeat, {minute: 1})])
         return {labels["service_name"] for labels, _ in store.query(alerting["expr"], minutes[-1])}
 
