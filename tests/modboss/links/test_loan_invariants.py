@@ -210,7 +210,7 @@ def test_loop_waits_for_a_system_call_in_progress():
 WITH_TELEMETRY = """
 import itertools, sys
 from heliograph import otel
-from heliograph.modboss import Device, DeviceError, Link, Schema, transport_from_url
+from heliograph.modboss import Device, Schema, transport_from_url
 from tests.modboss.support import interrupted_at
 
 otel.configure(sys.argv[2], service_name="boiler")
@@ -228,10 +228,11 @@ print(point)
 
 
 @pytest.mark.thorough
-def test_handler_does_not_deadlock_with_the_interrupted_requests_telemetry(collector):
+def test_handler_does_not_deadlock_with_the_interrupted_requests_telemetry(collector, pytestconfig):
     virtual = VirtualDevice(Bank, VALUES)
     with VirtualServer(virtual) as server:
-        points = int(run_python("-c", WITH_TELEMETRY, server.url, collector.endpoint()))
+        arguments = server.url, collector.endpoint()
+        points = int(run_python("-c", WITH_TELEMETRY, *arguments, cwd=pytestconfig.rootpath))
     assert points > 20
     assert virtual.written == [("a", point) for point in range(points)]
 
