@@ -36,13 +36,13 @@ def count_port_sharers() -> int:
     if not siblings:
         return 1
     sockets = _read_tcp_sockets()
-    own = _list_descriptors(os.getpid()) & sockets.keys()
-    connections = [sockets[name] for name in own.difference(*siblings)]
+    descriptors = _list_descriptors(os.getpid()) & sockets.keys()
+    connections = [sockets[name] for name in descriptors.difference(*siblings)]
     active_ports = {socket.port for socket in connections if socket.state == _ESTABLISHED}
-    listening = [{sockets[name] for name in names & sockets.keys()} for names in (own, *siblings)]
+    sibling_sockets = [{sockets[name] for name in names & sockets.keys()} for names in siblings]
     counts = [
-        sum(socket in others for others in listening)
-        for socket in listening[0]
+        1 + sum(socket in others for others in sibling_sockets)
+        for socket in {sockets[name] for name in descriptors}
         if socket.state == _LISTENING and socket.port in active_ports
     ]
     return min(counts, default=1)

@@ -857,10 +857,10 @@ def _take_deltas(row: Row, delta_aggregators: Sequence[Aggregator]) -> Row:
     snapshot = row.copy()
     row.reset_exemplars()
     for aggregator in delta_aggregators:
-        own = aggregator.own
+        positions = aggregator.own
         blank = aggregator.blank()
         # This line has no call, so no signal handler can record a value in the middle of it.
-        snapshot.numbers[own], row.numbers[own] = row.numbers[own], blank
+        snapshot.numbers[positions], row.numbers[positions] = row.numbers[positions], blank
     return snapshot
 
 

@@ -373,10 +373,10 @@ class _QueueingLogProcessor(LogRecordProcessor):
         if (max_length := _max_length_of(log_record)) is not None:
             record.body = current_redactor().body(record.body, max_length)
         if ever_bound:
-            own = record.attributes or {}
+            attributes = record.attributes or {}
             if "opentelemetry.instrumentation.structlog" in sys.modules:
-                own = without_bound_copies(own)
-            record.attributes = self.bound.add(dict(own))
+                attributes = without_bound_copies(attributes)
+            record.attributes = self.bound.add(dict(attributes))
         if not PROCESS_INITIALIZED[0]:
             restart_after_fork()
         log_record.resource = self.resource or log_record.resource

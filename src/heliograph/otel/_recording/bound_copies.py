@@ -28,11 +28,11 @@ def without_bound_copies(
     """
     if not copies and (fields := bound()):
         copies = shared_rules.current().masked(fields)
-    own = dict(line)
+    remaining = dict(line)
     for name, copied in copies.items():
-        if name in own and _is_same(own[name], copied):
-            del own[name]
-    return own
+        if name in remaining and _is_same(remaining[name], copied):
+            del remaining[name]
+    return remaining
 
 
 def _is_same(logged: object, copied: object) -> bool:
