@@ -307,10 +307,11 @@ class UndeclaredTracker:
         is_recorded = any(f"{span}.{stage}" in self._recorded for stage in SPAN_EVENTS)
         return is_recorded and self._policy == "drop"
 
-    def _should_report(self, event: str) -> bool:
-        """Return False if the event belongs to a known catalog that was not selected."""
-        part = event.partition(".")[0]
-        return part in self._own_namespaces or next(sources_of_namespace(part), None) is None
+    def _is_unselected(self, namespace: str) -> bool:
+        """Return whether a namespace belongs to a known catalog that was not selected."""
+        if namespace in self._own_namespaces:
+            return False
+        return next(sources_of_namespace(namespace), None) is not None
 
     def _report_omitted_catalogs(self, events: Iterable[str]) -> None:
         """Log each library that emitted some of these events and whose catalog wasn't passed."""
@@ -371,7 +372,8 @@ class UndeclaredTracker:
             events = [event for event in events if event.partition(".")[0] in declared]
         elif not self._discovered:
             self._report_omitted_catalogs(events)
-            events = [event for event in events if self._should_report(event)]
+            unselected = set(filter(self._is_unselected, _namespaces(events)))
+            events = [event for event in events if event.partition(".")[0] not in unselected]
         if events:
             advice = "Declare them, or correct their names."
             if self._discovered and record.policy.withholds_all:
