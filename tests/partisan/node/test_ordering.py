@@ -65,7 +65,9 @@ async def test_causal_burst_waits_at_its_sender_for_a_late_predecessor(telemetry
 @virtual_time
 async def test_causal_order_holds_after_a_rejoin(is_relayed):
     options = {"causal_labels": ["rows"], "faults": drop_messages("planner", "store", end=10)}
-    async with cluster("planner", "loader", "store", "clerk", **options) as nodes:
+    async with cluster(
+        "planner", "loader", "store", "clerk", protocol=NO_PINGS, **options
+    ) as nodes:
         planner, loader, store, clerk = nodes
         orders = loader.register("log")
         notes = clerk.register("log")
