@@ -18,7 +18,7 @@ pytestmark = [
     pytest.mark.skipif(sys.platform != "linux", reason="the script runs on Debian"),
 ]
 
-DEFAULT_STAGES = ["test", "docs", "slow", "unit", "prometheus-3"]
+DEFAULT_STAGES = ["test", "docs", "quick-as-root", "slow", "unit", "prometheus-3"]
 DEFAULT_STAGES += ["latest-pymodbus", "engines", "counts"]
 RELEASE_STAGES = ["recipes", "demo", "types-all", "suites", "oldest", "newest"]
 RELEASE_STAGES += ["forky", "without-gil", "windows-tests"]
@@ -36,10 +36,11 @@ def run_ci(root, scripts, *arguments, schema="schema.json"):
     shutil.copy(REPOSITORY / ".python-version", root)
     commands = ["apt-get", "dpkg-query", "make"]
     commands += ["engines", "latest-pymodbus", "otelcol", "prometheus", "promtool", "recipes"]
-    commands += ["counts", "test-as-user", "test-on", "windows-tests", "without-gil"]
+    commands += ["counts", "test-on", "windows-tests", "without-gil"]
     defaults = dict.fromkeys(commands, "") | {
         "python": 'echo "$0"',  # an existing file, as the path of libpython
         "sudo": 'exec "$@"',
+        "test-as-user": "echo SKIPPED tests/test_a.py::test_a",
         "victoria-metrics": "echo -opentelemetry.usePrometheusNaming",
         "vmalert": "echo -rule.evalDelay",
     }
@@ -78,6 +79,7 @@ def test_summary_has_the_duration_of_each_stage(tmp_path, arguments, stages):
     ("scripts", "exit_code", "skipped"),
     [
         ({}, 0, ["none"]),
+        ({"test-as-user": ""}, 0, ["quick-as-root"]),
         ({"windows-tests": "exit 69"}, 0, ["windows-tests"]),
         ({"python": "echo /missing/libpython.so"}, 0, ["pyinstaller"]),
         ({"windows-tests": "exit 1"}, 1, ["none"]),
@@ -114,12 +116,26 @@ def test_full_run_adds_coverage_and_omits_no_slow_test(tmp_path):
     assert {"make coverage", "make slow"} <= set(result.stdout.splitlines())
 
 
-def test_default_run_only_omits_paths_that_exist(tmp_path):
+def test_default_run_only_selects_slow_tests_that_exist(tmp_path):
     result = run_ci(tmp_path, {"make": 'echo "$@"'})
 
-    omitted = re.findall(r"--ignore=(\S+)", result.stdout)
-    assert "tests/incidents" in omitted
-    assert [path for path in omitted if not (REPOSITORY / path).exists()] == []
+    [line] = re.findall(r"==== slow\n(.*)", result.stdout)
+    paths = re.findall(r"tests/\S+", line)
+    assert "tests/privacy" in paths
+    assert [path for path in paths if not (REPOSITORY / path).exists()] == []
+
+
+def test_files_whose_tests_the_user_has_skipped_are_repeated_as_root(tmp_path):
+    summary = (
+        "\x1b[33mSKIPPED\x1b[0m tests/web/test_serve.py::\x1b[1mtest_ipv6[tests/a.py]\x1b[0m\n"
+        "SKIPPED tests/web/test_serve.py::test_dual_stack - Skipped: IPv6 is unavailable\n"
+        "SKIPPED tests/cli/test_buffer.py::test_send\n"
+    )
+
+    result = run_ci(tmp_path, {"test-as-user": f"echo '{summary}'", "make": 'echo "$@"'})
+
+    [line] = re.findall(r"==== quick-as-root\n(.*)", result.stdout)
+    assert line == "unit ARGS=$(QUICK) tests/cli/test_buffer.py tests/web/test_serve.py"
 
 
 def test_rule_tests_are_repeated_with_prometheus_3_first_on_path(tmp_path):
