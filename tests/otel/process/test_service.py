@@ -20,6 +20,7 @@ from heliograph.events import PROCESS_MEMORY
 from heliograph.metrics import Aggregate, from_catalog
 from heliograph.metrics._shared.workers import Workers
 from heliograph.otel import Bridge, ConfigurationError, configure
+from heliograph.otel._delivery.service_totals import ServiceMetricsSource
 from heliograph.otel._process.worker_reports import WorkerUpkeep
 from tests.support.processes import fork_child, kill_child, wait_for_child
 from tests.support.scripted_collector import ScriptedCollector, is_first_zero
@@ -216,6 +217,24 @@ def test_worker_without_an_endpoint_does_not_become_leader(tmp_path: Path) -> No
         assert bridge.flush(WAIT_TIMEOUT_S)
         with another_worker(lambda: Workers(tmp_path, "shop").exports()):
             pass
+
+
+@pytest.mark.medium
+def test_only_the_senders_thread_ends_its_turn(start, tmp_path, monkeypatch):
+    threads = set()
+    finish = ServiceMetricsSource.finish
+
+    def note_thread_and_finish(source):
+        threads.add(threading.current_thread())
+        finish(source)
+
+    monkeypatch.setattr(ServiceMetricsSource, "finish", note_thread_and_finish)
+    bridge = start(multiprocess_dir=tmp_path)
+    sell(bridge)
+    bridge.shutdown()
+
+    assert len(threads) == 1
+    assert threading.current_thread() not in threads
 
 
 @pytest.mark.medium

@@ -495,8 +495,11 @@ class MetricsSource(MetricBatches):
             self.zeros.note_sent()
 
     def finish(self) -> None:
-        self._pending.extendleft(reversed(self._set_aside))
-        self._set_aside = []
+        self._restore_set_aside()
+
+    def _restore_set_aside(self) -> None:
+        set_aside, self._set_aside = self._set_aside, []
+        self._pending.extendleft(reversed(set_aside))
 
     def release(self, count: int) -> None:
         super().release(count)
@@ -534,7 +537,7 @@ class MetricsSource(MetricBatches):
         self._is_closed = True
         self._may_collect.set()
         self._take_over()
-        self.finish()
+        self._restore_set_aside()  # only the sender's thread may finish a round
         if self._successor is not None and not self._successor._is_closed:
             return 0
         return super().close()
