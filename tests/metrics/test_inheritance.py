@@ -49,6 +49,38 @@ def test_only_unchanged_metrics_continue(telemetry, definitions, expected):
     ]
 
 
+def test_up_down_counter_continues_if_another_metric_of_its_event_is_removed(telemetry):
+    stock = metrics.sum("stock", event="shop.sold", measurement="change", monotonic=False)
+    with metrics.Aggregate([stock, orders()], telemetry=telemetry) as old:
+        telemetry.execute("shop.sold", {"change": 10})
+    with metrics.Aggregate([stock], telemetry=telemetry, continues=[old]) as new:
+        telemetry.execute("shop.sold", {"change": -1})
+
+    assert values(new) == {"stock": 9}
+
+
+@pytest.mark.parametrize(
+    ("create_filter", "expected"),
+    [
+        (lambda minimum: lambda metadata: metadata["items"] > 0, 2),
+        (lambda minimum: lambda metadata, measurements: metadata["items"] > 0, 2),
+        (lambda minimum: lambda metadata: metadata["items"] > minimum, 1),
+        (lambda minimum: lambda metadata, *, minimum=minimum: metadata["items"] > minimum, 1),
+    ],
+    ids=["one argument", "two arguments", "closure", "default"],
+)
+def test_recreated_function_is_unchanged_unless_it_captures_a_value(
+    telemetry, create_filter, expected
+):
+    with metrics.Aggregate([orders(keep=create_filter(0))], telemetry=telemetry) as old:
+        telemetry.execute("shop.sold", {}, {"items": 5})
+    definitions = [orders(keep=create_filter(1))]
+    with metrics.Aggregate(definitions, telemetry=telemetry, continues=[old]) as new:
+        telemetry.execute("shop.sold", {}, {"items": 5})
+
+    assert values(new) == {"orders": expected}
+
+
 def test_directly_recorded_metric_continues_when_it_is_added():
     direct = replace(metrics.sum("sold", event="x", measurement=VALUE), events=(), tagging=scalars)
     old = metrics.Aggregate([])

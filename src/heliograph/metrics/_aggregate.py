@@ -265,7 +265,7 @@ class Aggregate:
     def _create_tables(self, definitions: Sequence[Definition]) -> tuple[Table, ...]:
         groups: dict[object, list[Definition]] = {}
         for definition in definitions:
-            groups.setdefault(signature_of(definition), []).append(definition)
+            groups.setdefault(self._table_key(definition), []).append(definition)
         locks = _create_locks([group[0].events for group in groups.values()])
         return tuple(
             Table(
@@ -279,6 +279,13 @@ class Aggregate:
             )
             for group in groups.values()
         )
+
+    def _table_key(self, definition: Definition) -> object:
+        # A replacement restarts a table if any of its metrics has changed. An up-down counter would
+        # stay wrong after that, unless its value is in a shared directory.
+        if self.workers is None and definition.instrument == "sum" and not definition.monotonic:
+            return definition
+        return signature_of(definition)
 
     def __repr__(self) -> str:
         state = "attached" if self._attached else "detached"

@@ -314,6 +314,11 @@ def _first_only(function: Callable[..., Any], arity: int) -> Callable[..., Any]:
     return function if arity == 1 else _FirstArgumentOnly(function)
 
 
+def unwrap_adapter(value: object) -> object:
+    """Return the application's function if a definition's value adapts it, or else that value."""
+    return value.function if isinstance(value, _FirstArgumentOnly) else value
+
+
 @dataclass(frozen=True, slots=True)
 class _FirstArgumentOnly:
     """Drops a call's second argument. Unlike a lambda, it can be compared and pickled."""

@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
+from types import FunctionType
 
 from heliograph.metrics._aggregators import Aggregator
+from heliograph.metrics._definition_checks import unwrap_adapter
 from heliograph.metrics._definitions import Definition, values_of
 from heliograph.metrics._series.in_flight import InFlightSpans
 from heliograph.metrics._series.series_table import Table
@@ -38,4 +40,15 @@ def _can_continue(aggregator: Aggregator, definition: Definition) -> bool:
 def _comparable(definition: Definition) -> object:
     if isinstance(definition.measurement, InFlightSpans):  # each copy has its own functions
         definition = replace(definition, measurement=None, tag_values=None, predicate=None)
-    return values_of(definition), repr(definition.keep)  # True and 1 select different events
+    values = list(map(_comparable_value, values_of(definition)))
+    return values, repr(definition.keep)  # True and 1 select different events
+
+
+def _comparable_value(value: object) -> object:
+    """Return a value that is equal for the copies of a function that a setup creates each time."""
+    function = unwrap_adapter(value)
+    if not isinstance(function, FunctionType):
+        return value
+    if function.__closure__ or function.__defaults__ or function.__kwdefaults__:
+        return value  # it may behave differently, even if it has the same code
+    return id(function.__code__), id(function.__globals__)
