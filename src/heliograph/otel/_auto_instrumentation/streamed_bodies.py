@@ -7,6 +7,7 @@ the body would then be missing from the span, and its queries would start new tr
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -88,9 +89,10 @@ class _Body:
         with self._in_request(is_last=True):
             self._close()
 
-    def __del__(self) -> None:
+    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
         # Django discards a response without closing it if the client disconnects during the view.
-        if self._is_end_pending:
+        # At exit, the final export is over, and the module's globals may have been cleared.
+        if self._is_end_pending and not is_finalizing():
             self.close()
 
 
