@@ -17,11 +17,13 @@ from heliograph import otel
 otel.configure("none", auto_instrument=True, signals=sys.argv[1:] or None, exit_timeout=0)
 
 import celery  # noqa: E402 - the frameworks must be patched when they are imported
+import django  # noqa: E402 - as above
 import flask  # noqa: E402 - as above
 from django.conf import settings  # noqa: E402 - as above
 from django.core.asgi import get_asgi_application  # noqa: E402 - as above
 from django.core.wsgi import get_wsgi_application  # noqa: E402 - as above
 from django.http import StreamingHttpResponse  # noqa: E402 - as above
+from django.test import AsyncClient  # noqa: E402 - as above
 from django.urls import path  # noqa: E402 - as above
 from fastapi import BackgroundTasks, Depends, FastAPI  # noqa: E402 - as above
 from opentelemetry.instrumentation.asgi import OpenTelemetryMiddleware  # noqa: E402 - as above
@@ -68,6 +70,11 @@ async def bare(tasks: BackgroundTasks):
     tasks.add_task(note, "fastapi background")
 
 
+@fastapi_app.get("/mounted", dependencies=[Depends(identify)])
+def mounted(tasks: BackgroundTasks):
+    tasks.add_task(note, "fastapi mounted background")
+
+
 @fastapi_app.get("/block", dependencies=[Depends(open_block)])
 def block(tasks: BackgroundTasks):
     tasks.add_task(note, "fastapi block background")
@@ -75,6 +82,11 @@ def block(tasks: BackgroundTasks):
 
 mounting_app = FastAPI()
 mounting_app.mount("/v1", fastapi_app)
+
+
+@mounting_app.middleware("http")
+async def run_in_another_task(request, call_next):
+    return await call_next(request)
 
 
 async def starlette_view(request):
@@ -105,6 +117,7 @@ def django_view(request, server):
 
 urlpatterns = [path("<server>", django_view)]
 settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"])
+django.setup()
 
 
 @celery.Celery().task
@@ -132,6 +145,13 @@ async def request_asgi(application, url_path):
         note("afterward")
 
 
+async def request_django_client():
+    client = AsyncClient(raise_request_exception=False)
+    for tenant in TENANTS:
+        await client.get(f"/client?tenant={tenant}")
+        note("afterward")
+
+
 def request_wsgi(application, url_path):
     for tenant in TENANTS:
         with closing(Client(application).get(f"{url_path}?tenant={tenant}")) as response:
@@ -142,6 +162,8 @@ def request_wsgi(application, url_path):
 
 asyncio.run(request_asgi(fastapi_app, "/bare"))
 asyncio.run(request_asgi(mounting_app, "/v1/block"))
+asyncio.run(request_asgi(mounting_app, "/v1/mounted"))
+asyncio.run(request_django_client())
 asyncio.run(request_asgi(Starlette(routes=[Route("/", starlette_view)]), "/"))
 asyncio.run(request_asgi(OpenTelemetryMiddleware(plain_app), "/"))
 asyncio.run(request_asgi(get_asgi_application(), "/asgi"))

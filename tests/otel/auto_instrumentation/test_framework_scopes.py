@@ -14,12 +14,14 @@ from opentelemetry.trace import SpanKind
 
 from heliograph import bind, bound
 from heliograph.otel._auto_instrumentation.framework_scopes import _scope_asgi
+from heliograph.otel._recording.bound_fields import is_request
 from heliograph.otel._recording.handled_request import HandledRequest
 from tests.support.exporting import run_script
 
 WORKLOAD = Path(__file__).with_name("tenant_workload.py")
 STEPS = (
     *("fastapi", "fastapi background", "fastapi block background"),
+    *("fastapi mounted background", "django client"),
     *("starlette background", "asgi background", "flask", "flask body", "celery"),
     *("django asgi", "django asgi body", "django wsgi", "django wsgi body"),
 )
@@ -153,6 +155,24 @@ def test_enclosing_span_receives_the_fields_that_last_until_the_end():
     span.end()
 
     assert span.bound() == {"tenant": "acme"}
+
+
+def test_span_of_a_mounted_application_continues_the_request():
+    attributes = {"http.request.method": "GET"}
+
+    async def mounted(self, scope, receive, send):
+        assert not is_request(SpanKind.INTERNAL, None, attributes)
+        await call(request_to_itself)
+
+    async def request_to_itself(send):
+        assert is_request(SpanKind.INTERNAL, None, attributes)
+
+    async def application(self, scope, receive, send):
+        HandledRequest(SpanKind.SERVER)
+        assert is_request(SpanKind.INTERNAL, None, attributes)
+        await _scope_asgi(mounted)(None, scope, receive, send)
+
+    asyncio.run(_scope_asgi(application)(None, {"type": "http"}, None, None))
 
 
 @pytest.mark.security

@@ -24,7 +24,7 @@ from heliograph._util.import_hooks import ImportHook
 from heliograph._util.libraries import in_anyio_worker_thread
 from heliograph.otel._auto_instrumentation.streamed_bodies import ScopedBody, wrap_django_body
 from heliograph.otel._process.hooks import guarded, hook, is_enabled
-from heliograph.otel._recording.handled_request import HandledRequest
+from heliograph.otel._recording.handled_request import HandledRequest, find_innermost_request
 
 _CONNECTION_TYPES: Final = ("http", "websocket")  # unlike "lifespan", which lasts for all users
 _RESPONSE_END_TYPES: Final = (
@@ -118,6 +118,8 @@ def _scope_asgi(call: Callable[..., Awaitable[None]]) -> Callable[..., Awaitable
     async def call_in_scope(self: Any, scope: Any, receive: Any, send: Any) -> None:
         outer = _find_innermost(_AsgiCall)
         is_nested = outer is not None and outer.connection is scope
+        if is_nested and (traced := find_innermost_request()) is not None:
+            traced.is_in_mount = True
         if is_nested or scope["type"] not in _CONNECTION_TYPES:
             await call(self, scope, receive, send)
             return
@@ -139,6 +141,17 @@ def _scope_asgi(call: Callable[..., Awaitable[None]]) -> Callable[..., Awaitable
             request.end()
             if token is not None:
                 detach(token)
+
+    return call_in_scope
+
+
+def _scope_django_client(call: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
+    async def call_in_scope(self: Any, scope: Any) -> Any:
+        request = _FrameworkScope()
+        try:
+            return await call(self, scope)
+        finally:
+            request.end()
 
     return call_in_scope
 
@@ -247,6 +260,9 @@ _import_hook: Final = ImportHook(
         "django.core.handlers.asgi": _patch_asgi("ASGIHandler"),
         "django.core.handlers.base": partial(
             _patch_method, "BaseHandler", "get_response", _scope_django
+        ),
+        "django.test.client": partial(
+            _patch_method, "AsyncClientHandler", "__call__", _scope_django_client
         ),
         "fastapi.applications": _patch_asgi("FastAPI"),
         "flask.app": partial(_patch_method, "Flask", "__call__", _scope_flask),

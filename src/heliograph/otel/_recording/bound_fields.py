@@ -9,7 +9,7 @@ which fields are omitted or redacted.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry.attributes import BoundedAttributes
 from opentelemetry.trace import SpanContext, SpanKind
@@ -32,10 +32,8 @@ from heliograph.otel._recording.attributes import (
     merge_attributes,
 )
 from heliograph.otel._recording.exceptions import encodable
+from heliograph.otel._recording.handled_request import HandledRequest, find_innermost_request
 from heliograph.otel._recording.omitted_values import OmittedValues, problem_of
-
-if TYPE_CHECKING:
-    from heliograph.otel._recording.handled_request import HandledRequest
 
 _ENTRY_SPAN_KINDS: Final = (SpanKind.SERVER, SpanKind.CONSUMER)  # an enum is slow to hash
 _HTTP_METHOD_ATTRIBUTES: Final = frozenset({"http.request.method", "http.method"})
@@ -170,10 +168,14 @@ def is_request(
     """Return whether a span represents an incoming request or message.
 
     Instrumentations mark a request as internal if the application sent it to itself within a span.
+    A mounted application's span is internal too, but it only continues the current request.
     """
     if kind in _ENTRY_SPAN_KINDS or (parent is not None and parent.is_remote):
         return True
-    return kind is SpanKind.INTERNAL and not _HTTP_METHOD_ATTRIBUTES.isdisjoint(attributes or EMPTY)
+    if kind is not SpanKind.INTERNAL or _HTTP_METHOD_ATTRIBUTES.isdisjoint(attributes or EMPTY):
+        return False
+    current = find_innermost_request()
+    return current is None or not current.is_in_mount
 
 
 def fields_of_request(span: Any) -> Mapping[str, Any]:

@@ -16,7 +16,13 @@ from typing import Any, Final
 from opentelemetry.context import Context, get_current
 from opentelemetry.trace import SpanKind, get_current_span
 
-from heliograph._core.context import MAX_BOUND_FIELDS, Overrides, Scope, leave_answered_scopes
+from heliograph._core.context import (
+    MAX_BOUND_FIELDS,
+    Overrides,
+    Scope,
+    current_scopes,
+    leave_answered_scopes,
+)
 from heliograph._util.libraries import in_anyio_worker_thread
 
 _CONFLICTING: Final = object()
@@ -27,15 +33,17 @@ class HandledRequest(Scope):
 
     Attributes:
         is_held: Whether the scope outlasts its span, because the framework's scope will end it.
+        is_in_mount: Whether the request has been passed on to a mounted application.
     """
 
-    __slots__ = ("_bound", "_open_overrides", "_outer_context", "is_held")
+    __slots__ = ("_bound", "_open_overrides", "_outer_context", "is_held", "is_in_mount")
 
     def __init__(self, kind: SpanKind = SpanKind.CONSUMER) -> None:
         if kind is SpanKind.SERVER:  # its connection may have an earlier request's context
             leave_answered_scopes()
         super().__init__()
         self.is_held = False
+        self.is_in_mount = False
         self._bound: dict[str, Any] = {}
         self._open_overrides: dict[int, Overrides] = {}  # by `id`
         # A strong reference could chain each message to the span of the previous one.
@@ -106,6 +114,12 @@ class HandledRequest(Scope):
     def shares_bindings(self) -> bool:
         """Return whether a task of this request is awaiting the current thread."""
         return not self.has_ended and in_anyio_worker_thread()
+
+
+def find_innermost_request() -> HandledRequest | None:
+    """Return the innermost scope, if it belongs to a span."""
+    scope = next(iter(current_scopes()), None)
+    return scope if isinstance(scope, HandledRequest) else None
 
 
 def _are_equal(one: object, other: object) -> bool:
