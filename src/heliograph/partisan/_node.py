@@ -977,7 +977,7 @@ class BlockingNode(LoopThread):
             self.node._broadcasts,
             self._loop.call_soon_threadsafe,
         )
-        exit_flush.register(self.node._driver, self._loop)
+        exit_flush.register(self.node._driver, self.node._reporter, self._loop)
         return self
 
     def __exit__(

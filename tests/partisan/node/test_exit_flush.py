@@ -71,6 +71,22 @@ def test_remaining_messages_are_logged_only_by_the_nodes_process(depot):
     assert "unacknowledged: 3" in line
 
 
+def test_remaining_messages_are_reported_as_dropped(depot):
+    source = """
+import heliograph
+
+def report(event, measurements, metadata, config):
+    print(metadata["reason"], metadata["peer"], measurements["count"], file=sys.stderr)
+
+heliograph.attach("drops", "partisan.message.dropped", report)
+start(timeout=2)
+send("unknown", 3)
+"""
+    lines = run_program(depot, source).splitlines()
+
+    assert lines.count("shutdown depot@127.0.0.1 3") == 1
+
+
 def test_blocked_event_loop_does_not_prevent_the_exit(depot):
     source = """
 start(timeout=0.1)

@@ -11,23 +11,25 @@ import asyncio
 import os
 import sys
 import time
+from collections import Counter
 from contextlib import suppress
 from typing import Final
 
 from heliograph._util.at_exit import final_callbacks
 from heliograph._util.loss_logger import LossLogger
+from heliograph.partisan._local.event_reporter import EventReporter
 from heliograph.partisan._services import shutdown
 from heliograph.partisan._transport.driver import Driver
 
 _FLUSH_SHARE: Final = 0.9
 """The share of `Limits.shutdown_timeout` for the flush. The rest is for reporting its result."""
 _loss_log: Final = LossLogger("heliograph.partisan")
-_open_nodes: Final[dict[Driver, asyncio.AbstractEventLoop]] = {}
+_open_nodes: Final[dict[Driver, tuple[EventReporter, asyncio.AbstractEventLoop]]] = {}
 
 
-def register(driver: Driver, loop: asyncio.AbstractEventLoop) -> None:
+def register(driver: Driver, reporter: EventReporter, loop: asyncio.AbstractEventLoop) -> None:
     """Flush a node at exit, unless it is unregistered first."""
-    _open_nodes[driver] = loop
+    _open_nodes[driver] = reporter, loop
     multiprocessing = sys.modules.get("multiprocessing")
     if multiprocessing is not None and multiprocessing.parent_process() is not None:
         # Its forked children discard the `atexit` handlers that they inherit.
@@ -43,9 +45,9 @@ def _flush_open_nodes() -> None:
     started_at = time.monotonic()
     flushes = {}
     while _open_nodes:
-        driver, loop = _open_nodes.popitem()
+        driver, (reporter, loop) = _open_nodes.popitem()
         if loop.is_running():
-            flushes[driver] = asyncio.run_coroutine_threadsafe(_flush(driver), loop)
+            flushes[driver] = asyncio.run_coroutine_threadsafe(_flush(driver, reporter), loop)
     with suppress(KeyboardInterrupt):
         for driver, flush in flushes.items():
             try:
@@ -54,19 +56,24 @@ def _flush_open_nodes() -> None:
                 _loss_log.warning("%s could not flush at exit: %r", driver.setup.name, error)
 
 
-async def _flush(driver: Driver) -> None:
+async def _flush(driver: Driver, reporter: EventReporter) -> None:
     await shutdown.flush(driver, driver.setup.limits.shutdown_timeout * _FLUSH_SHARE)
-    count = sum(ledger.unacknowledged_count for ledger in driver.core.delivery.ledgers())
-    count += sum(link.count_unsent_messages() for link in driver.connections.links.values())
-    if count:
+    counts: Counter[tuple[str | None, str | None]] = Counter()
+    for ledger in driver.core.delivery.ledgers():
+        counts[ledger.peer, ledger.channel] += ledger.unacknowledged_count
+    for link in driver.connections.links.values():
+        counts[link.peer, link.channel] += link.count_unsent_messages()
+    for (peer, channel), count in (+counts).items():
+        reporter.dropped("shutdown", count, peer=peer, channel=channel)
+    if counts.total():
         _loss_log.warning(
             "%s is exiting with messages that are unsent or unacknowledged: %d. To wait longer,"
             " call flush(), or raise Limits.shutdown_timeout",
             driver.setup.name,
-            count,
+            counts.total(),
         )
 
 
-final_callbacks.insert(0, _flush_open_nodes)  # first, so that the final export includes its logs
+final_callbacks.insert(0, _flush_open_nodes)  # first, so that the final export includes its reports
 if hasattr(os, "register_at_fork"):  # a node belongs to the process that started it
     os.register_at_fork(after_in_child=_open_nodes.clear)
