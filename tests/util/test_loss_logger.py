@@ -9,7 +9,9 @@ from heliograph._util.loss_logger import LossLogger
 
 
 @pytest.fixture(params=[False, True], ids=["enabled", "disabled"])
-def logger(request):
+def logger(request, monkeypatch):
+    # structlog replaces the whole process's default class with one that ignores `stacklevel`.
+    monkeypatch.setattr(logging.Logger.manager, "loggerClass", logging.Logger)
     logger = logging.getLogger(f"losses.{request.node.name}")
     logger.disabled = request.param
     return logger
