@@ -637,6 +637,14 @@ def test_missing_method_points_to_the_callback_recipe(telemetry: Telemetry, name
             getattr(span, name)
 
 
+@pytest.mark.parametrize("name", ["set_attribute", "set_attributes"])
+def test_attribute_setter_points_to_the_metadata(telemetry: Telemetry, name: str) -> None:
+    with telemetry.span("a.b") as span:
+        assert not hasattr(span, name)
+        with pytest.raises(AttributeError, match=r"span\.metadata\["):
+            getattr(span, name)
+
+
 def test_none_is_empty_metadata(telemetry: Telemetry, seen: Seen) -> None:
     missing: Any = None
     with telemetry.span("a.b", missing), telemetry.spanning("a.b")(missing):
