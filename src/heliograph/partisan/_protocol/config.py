@@ -115,7 +115,7 @@ class ProtocolConfig(Timed):
     A restart resets the clock, so also keep it well below the time between deploys."""
 
     def __post_init__(self) -> None:
-        Timed.__post_init__(self)
+        super().__post_init__()
         # A month in seconds would otherwise pass as 2.6 ms.
         if self.forget_after is not None and 0 < self.forget_after < _SECOND // 10:
             raise ValueError(

@@ -89,7 +89,7 @@ class DetectionConfig(Timed):
     """Fraction of the ping timeout by which a timer may be late before the node counts as slow."""
 
     def __post_init__(self) -> None:
-        Timed.__post_init__(self)
+        super().__post_init__()
         for name, lowest in (
             ("suspicion", 1),
             ("max_multiplier", 1),

@@ -306,7 +306,7 @@ class Partner(Peer):
     none."""
 
     def __post_init__(self) -> None:
-        Peer.__post_init__(self)  # zero-argument `super()` fails in a slots dataclass
+        super().__post_init__()
         self.addresses: tuple[ListenAddr, ...] = self.spec.listen_addrs[:ADDRESSES]
 
     def channels(self) -> list[Atom]:

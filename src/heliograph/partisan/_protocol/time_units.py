@@ -23,7 +23,6 @@ class Timed:
     __slots__ = ()
 
     def __post_init__(self) -> None:
-        # Subclasses call this by name, because zero-argument `super()` fails in a slots dataclass.
         for name in self._duration_names():
             value = getattr(self, name)
             if isinstance(value, timedelta):

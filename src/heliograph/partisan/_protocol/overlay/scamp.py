@@ -101,7 +101,7 @@ class ScampConfig(Timed):
     out. A subscription may be forwarded to any neighbor, even the subscriber."""
 
     def __post_init__(self) -> None:
-        Timed.__post_init__(self)
+        super().__post_init__()
         if self.max_view_size < 1 or self.copies < 0:
             warnings.warn("ScampConfig needs max_view_size >= 1 and copies >= 0", stacklevel=3)
 

@@ -103,7 +103,7 @@ class HyParViewConfig(Timed):
     """Settings of X-BOT, which replaces distant neighbors with closer ones. None disables it."""
 
     def __post_init__(self) -> None:
-        Timed.__post_init__(self)
+        super().__post_init__()
         for name in (
             "active",
             "passive",
