@@ -48,6 +48,7 @@ from typing import Any, Final, TypeAlias
 
 from heliograph import Error, Ok
 from heliograph._util.class_names import qualified_name
+from heliograph._util.records import FrozenRecord
 
 __all__ = [
     "NARROW",
@@ -68,8 +69,8 @@ Plain: TypeAlias = "bool | int | float | str | list[Plain] | dict[str, Plain] | 
 """The JSON-compatible data that `plain` returns."""
 
 
-@dataclass(frozen=True, slots=True)
-class Limits:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Limits(FrozenRecord):
     """Limits beyond which `plain` truncates a value.
 
     Attributes:

@@ -20,6 +20,7 @@ from typing import Final, Literal, NamedTuple, TypeAlias
 from heliograph._argument_checks import EventHandle, resolve_event
 from heliograph._util.files.problems import FileProblem, Where
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT
 
 Stability: TypeAlias = Literal["development", "alpha", "beta", "release_candidate", "stable"]
@@ -63,8 +64,8 @@ TYPES: Final = (
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class Deprecation:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Deprecation(FrozenRecord):
     """A deprecation notice, optionally naming the replacement."""
 
     renamed_to: str | None = None
@@ -72,8 +73,8 @@ class Deprecation:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class ErlangField:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class ErlangField(FrozenRecord):
     """How an observed Erlang or Elixir node emits a field, where that differs from Python."""
 
     key: str | None = None
@@ -87,8 +88,8 @@ class ErlangField:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class FieldSpec:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class FieldSpec(FrozenRecord):
     """A measurement or metadata field, declared once and referenced by name."""
 
     name: str
@@ -128,8 +129,8 @@ class FieldSpec:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class Use:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Use(FrozenRecord):
     """An event's reference to a field, either required or optional."""
 
     field: FieldSpec
@@ -142,8 +143,8 @@ class Use:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class EventSpec:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class EventSpec(FrozenRecord):
     """The declaration of a point-in-time event, or of one of a span's three events."""
 
     name: str
@@ -177,8 +178,8 @@ class EventSpec:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class ErlangEnding:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class ErlangEnding(FrozenRecord):
     """An event that ends a span on an observed node if the span is still open."""
 
     event: str
@@ -191,8 +192,8 @@ class ErlangEnding:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class ErlangSpan:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class ErlangSpan(FrozenRecord):
     """How a span's events on an observed node differ from a balanced, nested pair."""
 
     ended_by: tuple[ErlangEnding, ...] = ()
@@ -203,8 +204,8 @@ class ErlangSpan:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class Schedule:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Schedule(FrozenRecord):
     """How often a job is expected to succeed. Durations are in Prometheus's format."""
 
     every: str
@@ -227,8 +228,8 @@ class Schedule:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class SpanSpec:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class SpanSpec(FrozenRecord):
     """The declaration of a span, which emits `NAME.start`, then `NAME.stop` or `NAME.exception`."""
 
     name: str
@@ -258,8 +259,8 @@ class SpanSpec:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class Condition:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Condition(FrozenRecord):
     """A filter that selects a metric's events by the value of one metadata field.
 
     If a metric has several conditions, an event matches only if it meets all of them.
@@ -270,8 +271,8 @@ class Condition:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class Alert:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Alert(FrozenRecord):
     """An alerting rule for a metric."""
 
     threshold: float
@@ -304,8 +305,8 @@ class Alert:
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class MetricSpec:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class MetricSpec(FrozenRecord):
     """The declaration of a metric, which aggregates one measurement of events, grouped by tags."""
 
     name: str
@@ -388,8 +389,8 @@ class UnsafeDeclaration(NamedTuple):
 
 
 @set_module("heliograph.catalog")
-@dataclass(frozen=True, slots=True)
-class Document:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Document(FrozenRecord):
     """The validated contents of one catalog file."""
 
     _: KW_ONLY

@@ -16,6 +16,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 from heliograph import EventNameError
 from heliograph._argument_checks import NameOrHandle, check_name, resolve_events
 from heliograph._util.files.problems import shorten
+from heliograph._util.records import FrozenRecord
 from heliograph._util.signatures import signature_of
 from heliograph.catalog._metric_defaults import default_buckets
 from heliograph.catalog._model import ERROR_TYPE, SPAN_ENDINGS, Instrument
@@ -319,8 +320,8 @@ def unwrap_adapter(value: object) -> object:
     return value.function if isinstance(value, _FirstArgumentOnly) else value
 
 
-@dataclass(frozen=True, slots=True)
-class _FirstArgumentOnly:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class _FirstArgumentOnly(FrozenRecord):
     """Drops a call's second argument. Unlike a lambda, it can be compared and pickled."""
 
     function: Callable[[Any], Any]

@@ -9,6 +9,7 @@ from fractions import Fraction
 from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT, DEFAULT_BUCKETS
 from heliograph.catalog._model import Combination, Instrument
 
@@ -24,8 +25,8 @@ EventFilter: TypeAlias = Mapping[str, Any] | Predicate
 
 
 @set_module("heliograph.metrics")
-@dataclass(frozen=True, slots=True)
-class Scope:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Scope(FrozenRecord):
     """The library that a metric belongs to: OpenTelemetry's instrumentation scope."""
 
     name: str
@@ -38,8 +39,8 @@ NO_SCOPE: Final = Scope("heliograph.metrics")
 
 
 @set_module("heliograph.metrics")
-@dataclass(frozen=True, slots=True)
-class Tag:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Tag(FrozenRecord):
     """A metadata key used as a metric attribute. Each of its values creates a separate series."""
 
     key: str
@@ -52,8 +53,8 @@ class Tag:
 
 
 @set_module("heliograph.metrics")
-@dataclass(frozen=True, slots=True)
-class Condition:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Condition(FrozenRecord):
     """A filter condition: the metadata value under `key` must be one of `values`."""
 
     key: str

@@ -15,6 +15,7 @@ from functools import lru_cache
 from typing import Final, Literal, TypeAlias
 
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord, Record
 from heliograph.catalog._model import Instrument
 from heliograph.metrics._definitions import Definition, Scope
 
@@ -67,8 +68,8 @@ def _warn_of_omitted_metric(metric_name: str, error_type: str) -> None:
 
 
 @set_module("heliograph.metrics")
-@dataclass(slots=True)
-class Exemplar:
+@dataclass(slots=True, repr=False, eq=False)
+class Exemplar(Record):
     """A sample observation of a data point, with the span in which it was recorded."""
 
     value: int | float
@@ -80,8 +81,8 @@ class Exemplar:
 
 
 @set_module("heliograph.metrics")
-@dataclass(slots=True)
-class NumberPoint:
+@dataclass(slots=True, repr=False, eq=False)
+class NumberPoint(Record):
     """A count, a sum or a last value."""
 
     attributes: Mapping[str, TagValue]
@@ -93,8 +94,8 @@ class NumberPoint:
 
 
 @set_module("heliograph.metrics")
-@dataclass(slots=True)
-class HistogramPoint:
+@dataclass(slots=True, repr=False, eq=False)
+class HistogramPoint(Record):
     """A distribution in buckets with explicit bounds."""
 
     attributes: Mapping[str, TagValue]
@@ -112,8 +113,8 @@ class HistogramPoint:
 
 
 @set_module("heliograph.metrics")
-@dataclass(slots=True)
-class ExponentialPoint:
+@dataclass(slots=True, repr=False, eq=False)
+class ExponentialPoint(Record):
     """A distribution in base-2 exponential buckets.
 
     `counts[0]` belongs to bucket `offset`. Bucket `i` covers `(base ** i, base ** (i + 1)]`, where
@@ -138,8 +139,8 @@ Point: TypeAlias = NumberPoint | HistogramPoint | ExponentialPoint
 
 
 @set_module("heliograph.metrics")
-@dataclass(frozen=True, slots=True)
-class MetricPoints:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class MetricPoints(FrozenRecord):
     """One metric with all its points at the time of a collection."""
 
     definition: Definition

@@ -28,6 +28,7 @@ from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 from heliograph._util.files.problems import did_you_mean
 from heliograph._util.hosts import format_address, is_host
 from heliograph._util.public_classes import annotation_of, set_module
+from heliograph._util.records import FrozenRecord
 from heliograph.modboss._timing import (
     DEFAULT_TIMEOUT,
     INTER_FRAME_DELAY_CHARS,
@@ -68,7 +69,7 @@ _USER_INFO = re.compile(
 )
 
 
-class _TransportBase:
+class _TransportBase(FrozenRecord):
     """Base class of all transports."""
 
     __slots__ = ()
@@ -104,7 +105,7 @@ class _NetworkTransport(_TransportBase):
 
 
 @set_module("heliograph.modboss")
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
 class Tcp(_NetworkTransport):
     """Modbus/TCP.
 
@@ -131,7 +132,7 @@ class Tcp(_NetworkTransport):
 
 
 @set_module("heliograph.modboss")
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
 class Tls(_NetworkTransport):
     """Modbus/TCP Security: Modbus/TCP over TLS with mutual authentication.
 
@@ -200,7 +201,7 @@ class Tls(_NetworkTransport):
 
 
 @set_module("heliograph.modboss")
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
 class Udp(_NetworkTransport):
     """Modbus over UDP, with MBAP or serial framing.
 
@@ -226,7 +227,7 @@ class Udp(_NetworkTransport):
 
 
 @set_module("heliograph.modboss")
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
 class RtuOverTcp(_NetworkTransport):
     """Serial frames tunneled over TCP, as used by transparent serial device servers.
 
@@ -266,7 +267,7 @@ def with_other_framing(transport: object) -> Tcp | RtuOverTcp | None:
 
 
 @set_module("heliograph.modboss")
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
 class Serial(_TransportBase):
     """A serial line, such as RS-485, in RTU or ASCII mode.
 

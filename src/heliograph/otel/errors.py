@@ -6,14 +6,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from heliograph._util.records import FrozenRecord
+
 __all__ = [
     "ConfigurationError",
     "Fault",
 ]
 
 
-@dataclass(frozen=True, slots=True)
-class Fault:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Fault(FrozenRecord):
     """One error in a configuration.
 
     Attributes:

@@ -11,6 +11,7 @@ from typing import Final, TypeAlias, get_args
 from heliograph._util.backoff import exponential_backoff
 from heliograph._util.public_classes import set_module
 from heliograph._util.randomness import rng
+from heliograph._util.records import FrozenRecord
 from heliograph.modboss.errors import DeviceError, OptionError, shown
 from heliograph.modboss.faults import (
     DeviceBusyError,
@@ -28,8 +29,8 @@ RetryOn: TypeAlias = (
 
 
 @set_module("heliograph.modboss")
-@dataclass(frozen=True, slots=True)
-class RetryPolicy:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class RetryPolicy(FrozenRecord):
     """Which failed requests to retry, how often, and with what exponential backoff.
 
         RetryPolicy(attempts=5, initial_delay=0.2, retry_on=ReplyTimeoutError)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 from heliograph import EMPTY
 from heliograph._plain import digits
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord
 from heliograph.modboss.errors import ImpossibleValueError, shown
 from heliograph.modboss.events import VALUE_IGNORED
 
@@ -26,8 +27,8 @@ _SECONDS_PER_HOUR: Final = 3600.0
 
 
 @set_module("heliograph.modboss")
-@dataclass(frozen=True, slots=True)
-class Ignore:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Ignore(FrozenRecord):
     """Rules for dropping impossible readings of a value.
 
     An array is dropped as a whole, and values that are derived from a dropped reading are None.

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from heliograph._util.files.problems import did_you_mean
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord
 from heliograph.modboss._object_types import (
     OBJECT_TYPES,
     READ_LIMITS,
@@ -35,8 +36,8 @@ _PLURALS: Final[dict[str, ObjectType]] = {f"{name}s": name for name in OBJECT_TY
 
 
 @set_module("heliograph.modboss")
-@dataclass(frozen=True, slots=True)
-class Connection:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Connection(FrozenRecord):
     """A schema's default connection settings. Unspecified settings are None.
 
     `Device`, `AsyncDevice` and the command line use them unless you pass other values.

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Literal
 
 from heliograph._util.deferred_types import defer_import
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord
 from heliograph.otel._settings.configuration import Signal
 
 if TYPE_CHECKING:
@@ -20,8 +21,8 @@ Status = Literal["ok", "timed out", "failed"]
 
 
 @set_module("heliograph.otel")
-@dataclass(frozen=True, slots=True)
-class SignalHealth:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class SignalHealth(FrozenRecord):
     """The export status of one signal.
 
     Attributes:
@@ -47,8 +48,8 @@ class SignalHealth:
 
 
 @set_module("heliograph.otel")
-@dataclass(frozen=True, slots=True)
-class Health:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Health(FrozenRecord):
     """A snapshot of a bridge's health.
 
     Attributes:
@@ -67,8 +68,8 @@ class Health:
 
 
 @set_module("heliograph.otel")
-@dataclass(frozen=True, slots=True)
-class FlushResult:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class FlushResult(FrozenRecord):
     """The result of a flush. It is truthy if all pending data was exported.
 
     Attributes:

@@ -30,6 +30,7 @@ from heliograph._secret_patterns.urls import (
     url_of,
 )
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord
 from heliograph.catalog._mapping.exported import TRUNCATED, Attribute, AttributeType
 from heliograph.catalog._model import EventSpec, Use
 from heliograph.catalog._redaction.bound_rules import current_redactor
@@ -52,8 +53,8 @@ Conversion: TypeAlias = tuple[object, Iterable[object], Attributes, int]
 
 
 @set_module("heliograph.otel")
-@dataclass(frozen=True, slots=True)
-class AttributeLimits:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class AttributeLimits(FrozenRecord):
     """Size limits for attribute values.
 
     Attributes:

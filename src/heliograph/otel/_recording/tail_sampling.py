@@ -39,6 +39,7 @@ from opentelemetry.sdk.trace.sampling import (
 from opentelemetry.trace import SpanContext, SpanKind, StatusCode, TraceState, get_current_span
 
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord
 from heliograph.otel._recording.head_sampling import ObservingSampler
 from heliograph.otel._recording.recorded_span import OwnSpan
 
@@ -59,8 +60,8 @@ _GRPC_STATUS_OK: Final = 0
 
 
 @set_module("heliograph.otel")
-@dataclass(frozen=True, slots=True)
-class TailSampling:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class TailSampling(FrozenRecord):
     """Tail sampling settings for `configure`.
 
         heliograph.otel.configure(tail_sampling=TailSampling(sample_ratio=0.1, slow=1.0))

@@ -9,14 +9,15 @@ from typing import Final
 from heliograph._util.backoff import exponential_backoff
 from heliograph._util.public_classes import set_module
 from heliograph._util.randomness import rng
+from heliograph._util.records import FrozenRecord
 
 MAX_RETRY_AFTER_S: Final = 300.0
 """Upper limit on the retry delay that a collector can request."""
 
 
 @set_module("heliograph.otel")
-@dataclass(frozen=True, slots=True)
-class Backoff:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Backoff(FrozenRecord):
     """Exponential backoff between export attempts while the collector is unavailable.
 
     Attributes:

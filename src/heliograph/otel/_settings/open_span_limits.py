@@ -6,11 +6,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord
 
 
 @set_module("heliograph.otel")
-@dataclass(frozen=True, slots=True)
-class OpenSpanLimits:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class OpenSpanLimits(FrozenRecord):
     """Limits for spans that have started but not ended.
 
     Attributes:

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from heliograph._util.public_classes import set_module
+from heliograph._util.records import FrozenRecord
 from heliograph.metrics._aggregate import attached
 from heliograph.metrics._shared.directory import check_directory
 from heliograph.metrics.errors import DirectoryError
@@ -29,8 +30,8 @@ _GENERATE_TOKEN_COMMAND: Final = 'python -c "import secrets; print(secrets.token
 
 
 @set_module("heliograph.web")
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Page:
+@dataclass(frozen=True, slots=True, kw_only=True, repr=False, eq=False)
+class Page(FrozenRecord):
     """Settings of the live page: access control, storage and filters.
 
     Without `token` or `authorize`, the page generates a token. It prints that token if standard
