@@ -40,7 +40,6 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
-from dataclasses import dataclass
 from itertools import islice
 from string.templatelib import Template
 from traceback import FrameSummary, StackSummary
@@ -48,7 +47,6 @@ from typing import Any, Final, TypeAlias
 
 from heliograph import Error, Ok
 from heliograph._util.class_names import qualified_name
-from heliograph._util.records import FrozenRecord
 
 __all__ = [
     "NARROW",
@@ -69,8 +67,7 @@ Plain: TypeAlias = "bool | int | float | str | list[Plain] | dict[str, Plain] | 
 """The JSON-compatible data that `plain` returns."""
 
 
-@dataclass(frozen=True, slots=True, repr=False, eq=False)
-class Limits(FrozenRecord):
+class Limits:
     """Limits beyond which `plain` truncates a value.
 
     Attributes:
@@ -86,15 +83,27 @@ class Limits(FrozenRecord):
         render_template: Formats a t-string with its values.
     """
 
-    depth: int = 6
-    items: int = 64
-    text: int = 2048
-    nodes: int = 1024
-    before_truncation: Callable[[str], str] | None = None
-    decode: Callable[[bytes], str | None] | None = None
-    rewrite_message: Callable[[str], str] = str
-    rewrite_record: Callable[[Any], object] | None = None
-    render_template: Callable[[Template], str] | None = None
+    def __init__(
+        self,
+        depth: int = 6,
+        items: int = 64,
+        text: int = 2048,
+        nodes: int = 1024,
+        before_truncation: Callable[[str], str] | None = None,
+        decode: Callable[[bytes], str | None] | None = None,
+        rewrite_message: Callable[[str], str] = str,
+        rewrite_record: Callable[[Any], object] | None = None,
+        render_template: Callable[[Template], str] | None = None,
+    ) -> None:
+        self.depth = depth
+        self.items = items
+        self.text = text
+        self.nodes = nodes
+        self.before_truncation = before_truncation
+        self.decode = decode
+        self.rewrite_message = rewrite_message
+        self.rewrite_record = rewrite_record
+        self.render_template = render_template
 
 
 WIDE: Final = Limits()

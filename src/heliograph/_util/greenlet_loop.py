@@ -15,7 +15,6 @@ import asyncio
 import selectors
 import sys
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from functools import partial
 from typing import Any, Final
 
@@ -54,13 +53,18 @@ def _select(
     return events
 
 
-@dataclass(slots=True)
 class _ThreadState:  # pragma: no cover - as above
     """What asyncio stores per OS thread."""
 
-    loop: asyncio.AbstractEventLoop | None = None
-    task: asyncio.Task[Any] | None = None
-    generator_hooks: tuple[Any, Any] = (None, None)
+    def __init__(
+        self,
+        loop: asyncio.AbstractEventLoop | None = None,
+        task: asyncio.Task[Any] | None = None,
+        generator_hooks: tuple[Any, Any] = (None, None),
+    ) -> None:
+        self.loop = loop
+        self.task = task
+        self.generator_hooks = generator_hooks
 
     def install(self) -> _ThreadState:
         """Make this the thread's state, and return the previous one."""
@@ -75,11 +79,11 @@ class _ThreadState:  # pragma: no cover - as above
         return previous
 
 
-@dataclass(slots=True)
 class _Tracer:  # pragma: no cover - as above
     """The trace function for all loops of a thread. It calls the one that it has replaced."""
 
-    previous: Callable[[str, tuple[object, object]], object] | None
+    def __init__(self, previous: Callable[[str, tuple[object, object]], object] | None) -> None:
+        self.previous = previous
 
     def __call__(self, event: str, greenlets: tuple[object, object]) -> None:
         origin, target = greenlets

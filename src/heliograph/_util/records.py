@@ -28,9 +28,10 @@ class Record:  # noqa: PLW1641 - a mutable record is unhashable
         return f"{type(self).__qualname__}({arguments})"
 
     def __eq__(self, other: object) -> bool:
-        if type(other) is not type(self):
+        cls: type = type(self)
+        if type(other) is not cls:
             return NotImplemented
-        get_key = _key_getter(type(self))
+        get_key = _key_getter(cls)
         return self is other or get_key(self) == get_key(other)
 
 
@@ -40,7 +41,8 @@ class FrozenRecord(Record):
     __slots__ = ()
 
     def __hash__(self) -> int:
-        return hash(_key_getter(type(self))(self))
+        cls: type = type(self)
+        return hash(_key_getter(cls)(self))
 
 
 @lru_cache(maxsize=128)

@@ -11,7 +11,6 @@ from __future__ import annotations
 import linecache
 import sys
 import weakref
-from dataclasses import dataclass
 from functools import lru_cache
 from traceback import FrameSummary, StackSummary, TracebackException, extract_tb, format_exception
 from types import CodeType, TracebackType
@@ -20,17 +19,26 @@ from typing import Any, Final
 _MAX_CACHED_FRAMES: Final = 4096
 
 
-@dataclass(slots=True, repr=False, eq=False)
 class _Frame:
     """A formatted frame, which is valid while its file still has `source` at `line_range`."""
 
-    filename: str
-    lineno: int | None
-    name: str
-    text: str
-    code: weakref.ref[CodeType]
-    line_range: slice
-    source: list[str]
+    def __init__(
+        self,
+        filename: str,
+        lineno: int | None,
+        name: str,
+        text: str,
+        code: weakref.ref[CodeType],
+        line_range: slice,
+        source: list[str],
+    ) -> None:
+        self.filename = filename
+        self.lineno = lineno
+        self.name = name
+        self.text = text
+        self.code = code
+        self.line_range = line_range
+        self.source = source
 
 
 class _FormattedStack(StackSummary):

@@ -23,7 +23,6 @@ from __future__ import annotations
 import logging
 from bisect import bisect_left
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
 from functools import lru_cache
 from itertools import accumulate
 from math import inf, ldexp
@@ -84,19 +83,26 @@ _TARGET_INFO: Final = "target_info"
 """The metric whose labels describe the process. Its OpenMetrics type is `info`."""
 
 
-@dataclass(slots=True)
 class _Family:
     """A metric family: all series that Prometheus stores under one name."""
 
-    kind: str
-    owner: str
-    """The metric that claimed the name first."""
-    header: Sequence[str]
-    """The TYPE, UNIT and HELP lines."""
-    exemplars: bool = False
-    series: dict[str, MetricPoints] = field(default_factory=dict)
-    """The metric that owns each series, keyed by its labels."""
-    lines: list[str] = field(default_factory=list)
+    def __init__(
+        self,
+        kind: str,
+        owner: str,
+        header: Sequence[str],
+        exemplars: bool,
+        lines: Iterable[str] = (),
+    ) -> None:
+        self.kind = kind
+        self.owner = owner
+        """The metric that claimed the name first."""
+        self.header = header
+        """The TYPE, UNIT and HELP lines."""
+        self.exemplars = exemplars
+        self.series: dict[str, MetricPoints] = {}
+        """The metric that owns each series, keyed by its labels."""
+        self.lines = list(lines)
 
 
 def exposition(
@@ -121,7 +127,10 @@ def exposition(
     for text in given:
         with omit_on_error(text.removeprefix("# HELP ").partition(" ")[0]):
             for name, family in _parse_families(text, openmetrics):
-                families.setdefault(name, replace(family, lines=[])).lines += family.lines
+                if name in families:
+                    families[name].lines += family.lines
+                else:
+                    families[name] = family
     named = []
     for metric in metrics:
         with omit_on_error(metric.name):

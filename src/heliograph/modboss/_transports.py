@@ -27,6 +27,7 @@ from urllib.parse import parse_qsl, unquote, urlencode, urlsplit
 
 from heliograph._util.files.problems import did_you_mean
 from heliograph._util.hosts import format_address, is_host
+from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph._util.public_classes import annotation_of, set_module
 from heliograph._util.records import FrozenRecord
 from heliograph.modboss._timing import (
@@ -58,13 +59,13 @@ _NOT_IN_URLS = {"context", "source", "host", "port"}
 _OPTION_ALIASES = {"speed": "baudrate", "databits": "bytesize", "cert": "certificate"}
 _PARITIES = {"none": "N", "even": "E", "odd": "O"}
 # Matches the name of a serial port at the end of a string or before its query.
-_SERIAL_PORT = re.compile(
+_SERIAL_PORT = lazy_pattern(
     r"(?i)(?:^|[:/])(?:(?:dev/)?(?P<file>tty[a-z]*[0-9]+|(?:tty\.|cu\.|serial/)[^?]+)|(?P<com>com[0-9]+))"
     r"(?:$|\?)"
 )
 # Matches up to the last `@` before the options, because a password may contain any delimiter.
 # The path or pyserial URL of a serial port has no user info.
-_USER_INFO = re.compile(
+_USER_INFO = lazy_pattern(
     r"(?is)^(?!(?:rtu|ascii)://\w+://)(?P<scheme>[\w+]+://)?+(?!\.*/)(?:(?!\?\w+=).)*@"
 )
 

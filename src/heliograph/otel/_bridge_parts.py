@@ -6,7 +6,7 @@ from __future__ import annotations
 import itertools
 import logging
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, Self
 
@@ -36,7 +36,6 @@ _log: Final = logging.getLogger("heliograph.otel")
 _bridge_numbers: Final = itertools.count(1)
 
 
-@dataclass(slots=True, repr=False, eq=False)
 class BridgeParts:
     """The components of a bridge. Those that are disabled are None.
 
@@ -44,26 +43,29 @@ class BridgeParts:
     starts.
     """
 
-    catalog: Catalog
-    telemetry: Telemetry
-    number: int = field(default_factory=lambda: next(_bridge_numbers))
-    """The bridge's sequence number within the process."""
-    spans: SpanBridge | None = None
-    logs: LogBridge | None = None
-    metrics: MeterBridge | Aggregate | None = None
-    exponential: bool = False
-    """Whether histograms use base-2 exponential buckets."""
-    defined: DefinedMetrics = field(default_factory=DefinedMetrics)
-    """The metrics that the application has defined in code."""
-    library_export: LibraryExport | None = None
-    """Exports the telemetry of other libraries (auto-instrumentation)."""
-    undeclared: UndeclaredTracker | None = None
-    modules: ModuleCatalogs | None = None
-    baggage: Baggage | None = None
-    demand: Demand | None = None
-    """Decides when spans and log records are built, or None if they always are."""
-    omitted_values: OmittedValues = field(default_factory=OmittedValues)
-    _undeclared_events: UndeclaredEvents | None = field(init=False, default=None)
+    def __init__(
+        self, catalog: Catalog, telemetry: Telemetry, baggage: Baggage | None = None
+    ) -> None:
+        self.catalog = catalog
+        self.telemetry = telemetry
+        self.number = next(_bridge_numbers)
+        """The bridge's sequence number within the process."""
+        self.spans: SpanBridge | None = None
+        self.logs: LogBridge | None = None
+        self.metrics: MeterBridge | Aggregate | None = None
+        self.exponential = False
+        """Whether histograms use base-2 exponential buckets."""
+        self.defined = DefinedMetrics()
+        """The metrics that the application has defined in code."""
+        self.library_export: LibraryExport | None = None
+        """Exports the telemetry of other libraries (auto-instrumentation)."""
+        self.undeclared: UndeclaredTracker | None = None
+        self.modules: ModuleCatalogs | None = None
+        self.baggage = baggage
+        self.demand: Demand | None = None
+        """Decides when spans and log records are built, or None if they always are."""
+        self.omitted_values = OmittedValues()
+        self._undeclared_events: UndeclaredEvents | None = None
 
     @classmethod
     def from_options(cls, catalog: Catalog, options: CommonOptions) -> Self:

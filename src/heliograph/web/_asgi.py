@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, MutableMapping
-from dataclasses import replace
 from typing import Any, TypeAlias
 from urllib.parse import parse_qsl
 
@@ -35,9 +34,9 @@ class Application:
         if scope["type"] == "http":
             request = _parse_request(scope)
             if "" not in self._routes and self._is_route(scope):  # a page needs a mount
-                request = replace(request, path=f"/{METRICS_ROUTE}")
+                request = request._replace(path=f"/{METRICS_ROUTE}")
             if self._authorize is not None:
-                request = replace(request, access=await self._authorize(scope))
+                request = request._replace(access=await self._authorize(scope))
             # Routes block on SQLite, so they run in a thread to keep the event loop responsive.
             response = await run_in_thread(dispatch, self._routes, request)
             await _respond(response, scope["method"] == "HEAD", receive, send)

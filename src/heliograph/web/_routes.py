@@ -9,9 +9,8 @@ from __future__ import annotations
 
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import dataclass, field
 from enum import Enum, auto
-from typing import Final, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 from urllib.parse import urlencode
 
 # Pages may only run scripts from their own origin. `trusted-types 'none'` also makes the browser
@@ -41,8 +40,7 @@ class Access(Enum):
     """The callback raised an exception, so it is unknown whether the user is logged in."""
 
 
-@dataclass(frozen=True, slots=True)
-class WebRequest:
+class WebRequest(NamedTuple):
     """An HTTP request, independent of the server interface."""
 
     method: str
@@ -50,9 +48,9 @@ class WebRequest:
     """The path below the mount point. It starts with a slash or is empty."""
     root: str = ""
     """The mount path, without a trailing slash."""
-    query: Mapping[str, str] = field(default_factory=dict)
+    query: Mapping[str, str] = frozendict()
     """The query parameters. A repeated parameter has its last value."""
-    headers: Mapping[str, str] = field(default_factory=dict)
+    headers: Mapping[str, str] = frozendict()
     """The request headers, with lowercase names."""
     scheme: str = "http"
     access: Access = Access.DENIED
@@ -64,14 +62,13 @@ class WebRequest:
         return self.path.strip("/")  # Litestar appends a slash to every path
 
 
-@dataclass(frozen=True, slots=True)
-class Response:
+class Response(NamedTuple):
     """An HTTP response, independent of the server interface."""
 
     body: bytes = b""
     content_type: str = "text/plain; charset=utf-8"
     status: int = 200
-    headers: Mapping[str, str] = field(default_factory=dict)
+    headers: Mapping[str, str] = frozendict()
     stream: Callable[[], AsyncIterator[bytes]] | None = None
     """Chunks to stream after `body`. WSGI ignores them, as a stream would tie up a worker."""
 

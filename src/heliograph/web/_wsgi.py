@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import replace
 from http import HTTPStatus
 from typing import Any, TypeAlias
 from urllib.parse import parse_qsl
@@ -26,7 +25,7 @@ def application(
     def serve(environ: Mapping[str, Any], start_response: _StartResponse) -> Iterable[bytes]:
         request = _parse_request(environ)
         if authorize is not None:
-            request = replace(request, access=authorize(environ))
+            request = request._replace(access=authorize(environ))
         response = dispatch(routes, request)
         status = HTTPStatus(response.status)
         headers = {

@@ -74,7 +74,8 @@ def test_installed_catalog_is_resolved_by_name(tmp_path: Path) -> None:
 
 
 def test_settings_are_all_optional(tmp_path: Path) -> None:
-    assert settings(tmp_path, "[tool.heliograph]") == Project(tmp_path / "pyproject.toml")
+    expected = Project(tmp_path / "pyproject.toml", name=tmp_path.name)
+    assert settings(tmp_path, "[tool.heliograph]") == expected
 
 
 @pytest.mark.parametrize(
@@ -182,7 +183,7 @@ def test_invalid_toml_without_the_table_is_ignored(tmp_path: Path, text: str) ->
 def test_table_is_recognized_in_any_notation(tmp_path: Path, text: str, encoding: str) -> None:
     file = tmp_path / "pyproject.toml"
     file.write_text(text, encoding)
-    assert find(tmp_path) == Project(file)
+    assert find(tmp_path) == Project(file, name=tmp_path.name)
 
     file.write_text(text + "\n{% endif %}", encoding)
     with pytest.raises(ProjectError, match="invalid TOML"):

@@ -3,13 +3,11 @@
 
 from __future__ import annotations
 
-from dataclasses import astuple
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from heliograph.modboss._links.frames import Frame, frames, response_size
+from heliograph.modboss._links.frames import frames, response_size
 from heliograph.modboss._transports import Framing
 from tests.support.pymodbus_versions import decode_frame, encode_frame
 
@@ -25,6 +23,11 @@ response_pdus = st.one_of(
 )
 
 
+def decode(framer, data, request):
+    consumed, frame = framer.decode(data, request)
+    return consumed, frame.unit, frame.transaction_id, frame.pdu
+
+
 @pytest.mark.medium
 @pytest.mark.parametrize("framing", ["mbap", "rtu", "ascii"])
 @given(unit=units, transaction_id=st.integers(0, 0xFFFF), pdu=response_pdus)
@@ -32,15 +35,15 @@ def test_frames_match_those_of_pymodbus(
     framing: Framing, unit: int, transaction_id: int, pdu: bytes
 ) -> None:
     ours = frames(framing, response_size)
-    expected = Frame(unit, transaction_id if framing == "mbap" else 0, pdu)
+    expected = (unit, transaction_id if framing == "mbap" else 0, pdu)
 
     encoded = ours.encode(unit, transaction_id, pdu)
 
     assert encoded == encode_frame(framing, unit, transaction_id, pdu)
-    assert decode_frame(framing, encoded) == (len(encoded), *astuple(expected))
-    assert ours.decode(encoded, (0, 0)) == (len(encoded), expected)
+    assert decode_frame(framing, encoded) == (len(encoded), *expected)
+    assert decode(ours, encoded, (0, 0)) == (len(encoded), *expected)
     noisy = NOISE[framing] + encoded + b"\x00"
-    assert ours.decode(noisy, (unit, pdu[0] & 0x7F)) == (len(noisy) - 1, expected)
+    assert decode(ours, noisy, (unit, pdu[0] & 0x7F)) == (len(noisy) - 1, *expected)
 
 
 @pytest.mark.medium
@@ -61,4 +64,4 @@ def test_stray_byte_before_a_response_of_unit_255_is_skipped(pdu: str) -> None:
     response = bytes.fromhex(pdu)
     data = b"\xff" + framer.encode(255, 0, response)  # its first five bytes have a valid CRC too
 
-    assert framer.decode(data, (255, response[0])) == (len(data), Frame(255, 0, response))
+    assert decode(framer, data, (255, response[0])) == (len(data), 255, 0, response)

@@ -26,7 +26,6 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
 from pathlib import Path
 from stat import S_ISDIR
 from types import MappingProxyType
@@ -63,15 +62,14 @@ class CatalogSettings(NamedTuple):
     plain_alerts: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Project:
+class Project(NamedTuple):
     """The settings of one project."""
 
     file: Path
     catalogs: tuple[CatalogSettings, ...] = ()
     schema: Path | None = None
     ignore: tuple[str, ...] = ()
-    name: str = field(default="", compare=False)
+    name: str = ""
     """The name from the `[project]` table, or else the name of the project's directory."""
 
     def owns(self, catalog: Path) -> bool:
@@ -122,7 +120,7 @@ def read_project(file: Path) -> Project | None:
     if table is None:
         return None
     name = project.get("name") if isinstance(project, dict) else None
-    return replace(read(file, table), name=str(name or file.parent.name))
+    return read(file, table)._replace(name=str(name or file.parent.name))
 
 
 def _may_have_settings(path: Path) -> bool:

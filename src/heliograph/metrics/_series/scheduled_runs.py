@@ -14,21 +14,22 @@ from dataclasses import dataclass, replace
 from typing import Any, Final
 
 from heliograph._core.spans import wall_clock
+from heliograph._util.records import FrozenRecord
 from heliograph.metrics._definitions import Definition
 
 
-@dataclass(slots=True)
 class _Run:
-    start_ns: int
-    end_ns: int | None = None
+    def __init__(self, start_ns: int) -> None:
+        self.start_ns = start_ns
+        self.end_ns: int | None = None
 
 
 # By span and `keep` values. The gauges' conditions limit these to the values in the catalogs.
 _latest_runs: Final[dict[tuple[str, ...], _Run]] = {}
 
 
-@dataclass(frozen=True, slots=True)
-class _RunTime:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class _RunTime(FrozenRecord):
     """A gauge's measurement function. It compares by value, so that a new bridge continues it."""
 
     span: str

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Protocol
 
 from heliograph.modboss._links import function_codes as fc
@@ -31,14 +30,16 @@ WRITE_RESPONSE_BYTES: Final = {
 }
 
 
-@dataclass(slots=True)  # a named tuple takes longer to create
 class Frame:
     """A decoded frame. Serial frames have no transaction ID and use 0."""
 
-    unit: int
-    transaction_id: int
-    pdu: bytes
-    """The protocol data unit: the function code and its data."""
+    __slots__ = ("pdu", "transaction_id", "unit")
+
+    def __init__(self, unit: int, transaction_id: int, pdu: bytes) -> None:
+        self.unit = unit
+        self.transaction_id = transaction_id
+        self.pdu = pdu
+        """The protocol data unit: the function code and its data."""
 
 
 class Frames(Protocol):

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import time
-from dataclasses import dataclass, field
 from enum import Enum, auto
 from typing import Final
 
@@ -35,7 +34,6 @@ class WriteState(Enum):
     """The unit has ignored that probe too. Send every write without one."""
 
 
-@dataclass(slots=True)
 class Streak:
     """A period in which a unit has responded in time to everything but guesses.
 
@@ -44,11 +42,12 @@ class Streak:
     silent guesses in one streak show that the response is lost.
     """
 
-    missed_total: int = 0
-    """The unit's entry in `LateResponses.missed_totals`. The streak ends if that changes."""
-    silent_guesses: int = 0
-    probes_until_guess: int = 0
-    has_disconnected: bool = False
+    def __init__(self, missed_total: int = 0) -> None:
+        self.missed_total = missed_total
+        """The unit's entry in `LateResponses.missed_totals`. The streak ends if that changes."""
+        self.silent_guesses = 0
+        self.probes_until_guess = 0
+        self.has_disconnected = False
 
     @property
     def may_guess(self) -> bool:
@@ -69,20 +68,20 @@ class Streak:
         return True
 
 
-@dataclass(slots=True)
 class ProbeHistory:
     """What is known about probing one unit. Times are from `time.monotonic()`."""
 
-    reads: ProbeReads = field(default_factory=ProbeReads)
-    streak: Streak = field(default_factory=Streak)
-    failures: int = 0
-    """The number of consecutive probes that have failed."""
-    failed_guesses: int = 0
-    """Selects the next guess. It is never reset, so that a guess that works is used again."""
-    ignores_guesses: bool = False
-    _blocked_writes: int = 0
-    _write_blocked_at: float = 0.0
-    _read_ignored_at: float = 0.0
+    def __init__(self) -> None:
+        self.reads = ProbeReads()
+        self.streak = Streak()
+        self.failures = 0
+        """The number of consecutive probes that have failed."""
+        self.failed_guesses = 0
+        """Selects the next guess. It is never reset, so that a guess that works is used again."""
+        self.ignores_guesses = False
+        self._blocked_writes = 0
+        self._write_blocked_at = 0.0
+        self._read_ignored_at = 0.0
 
     def record_response(self, *, is_guess: bool) -> None:
         """Record that the unit has responded to a probe."""

@@ -22,7 +22,6 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 from contextvars import ContextVar, copy_context
-from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final, NamedTuple
 from weakref import WeakKeyDictionary
@@ -93,20 +92,18 @@ class _Request(NamedTuple):
     """What the response must repeat, or None if this is not a write."""
 
 
-@dataclass(slots=True)
 class _ClientState:
     """The state that all adapters of one pymodbus client share."""
 
-    late: LateResponses = field(default_factory=LateResponses)
-    probe_histories: defaultdict[int, ProbeHistory] = field(
-        default_factory=lambda: defaultdict(ProbeHistory)
-    )
-    silent_units: SilentUnits = field(default_factory=SilentUnits)
-    # One of these locks is held from a request's first probe until its outcome is recorded.
-    task_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
-    thread_lock: threading.Lock = field(default_factory=threading.Lock)
-    busy_until: float = 0.0
-    """The `time.monotonic()` until which a canceled request may occupy a serial line, or 0."""
+    def __init__(self) -> None:
+        self.late = LateResponses()
+        self.probe_histories: defaultdict[int, ProbeHistory] = defaultdict(ProbeHistory)
+        self.silent_units = SilentUnits()
+        # One of these locks is held from a request's first probe until its outcome is recorded.
+        self.task_lock = asyncio.Lock()
+        self.thread_lock = threading.Lock()
+        self.busy_until = 0.0
+        """The `time.monotonic()` until which a canceled request may occupy a serial line, or 0."""
 
 
 _states: Final = WeakKeyDictionary[Any, _ClientState]()

@@ -30,7 +30,6 @@ import time
 from collections import deque
 from collections.abc import Awaitable, Callable
 from contextvars import Context, ContextVar, copy_context
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Any, Final
 
@@ -65,20 +64,26 @@ is_deferrable: Final = ContextVar("heliograph_is_deferrable", default=False)
 """Whether other calls may overtake those of the current context after a failed request."""
 
 
-@dataclass(slots=True, eq=False)
 class Job:
     """One use of a link."""
 
-    start: Callable[[Job], None]
-    """Starts the work, which must lead to `Scheduler.finish` or `Scheduler.spawn`."""
-    result: asyncio.Future[Any]
-    """What the caller awaits. It is done early if the caller is canceled or the link closes."""
-    context: Context
-    is_poll: bool
-    queued_since_ns: int | None = None
-    """When the job joined the queue, or None once it has started."""
-    waited_ns: int = 0
-    task: asyncio.Task[None] | None = None
+    def __init__(
+        self,
+        start: Callable[[Job], None],
+        result: asyncio.Future[Any],
+        context: Context,
+        is_poll: bool,
+    ) -> None:
+        self.start = start
+        """Starts the work, which must lead to `Scheduler.finish` or `Scheduler.spawn`."""
+        self.result = result
+        """What the caller awaits. It is done early if the caller is canceled or the link closes."""
+        self.context = context
+        self.is_poll = is_poll
+        self.queued_since_ns: int | None = None
+        """When the job joined the queue, or None once it has started."""
+        self.waited_ns = 0
+        self.task: asyncio.Task[None] | None = None
 
 
 class _ForwardingFuture(asyncio.Future[Any]):

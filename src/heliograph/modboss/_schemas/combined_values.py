@@ -11,7 +11,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Mapping as MappingOf
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from decimal import Context, Decimal
 from functools import partial
 from itertools import chain
@@ -73,15 +73,17 @@ class Term(NamedTuple):
         return bool(value)
 
 
-@dataclass(frozen=True, slots=True, eq=False, repr=False)
 class CombinedCodec(Codec[Any]):
     """A codec that combines several values. The result is None if any part is missing."""
 
-    name: str
-    base: Term | None
-    """The value in the mapping's own registers, or None if it is purely a sum of others."""
-    others: MappingOf[str, Sequence[Term]]
-    """The other parts, keyed by the option that references them."""
+    def __init__(
+        self, name: str, base: Term | None, others: MappingOf[str, Sequence[Term]]
+    ) -> None:
+        self.name = name
+        self.base = base
+        """The value in the mapping's own registers, or None if it is purely a sum of others."""
+        self.others = others
+        """The other parts, keyed by the option that references them."""
 
     def decode(self, value: Any, metadata: Metadata, /) -> Any:
         registers = value if isinstance(value, list) else [value]

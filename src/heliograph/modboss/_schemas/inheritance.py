@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from collections.abc import Mapping as MappingOf
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
@@ -26,8 +26,7 @@ _CODEC_DEFAULTS: Final = ("word_order", "byte_order", "missing")
 """The schema options that are defaults for its fields' codecs."""
 
 
-@dataclass(frozen=True, slots=True)
-class ClassBody:
+class ClassBody(NamedTuple):
     """What one schema class declares, without anything that it inherits."""
 
     options: MappingOf[str, Any]
@@ -150,8 +149,7 @@ class Hierarchy:
             settings, _ = settings.changed(options)
         read_limits = self._lowest_limits("max_batch_reads", READ_LIMITS)
         write_limits = self._lowest_limits("max_batch_writes", WRITE_LIMITS)
-        return replace(
-            settings,
+        return settings._replace(
             read_limits=MappingProxyType({**settings.read_limits, **read_limits}),
             write_limits=MappingProxyType({**settings.write_limits, **write_limits}),
         )

@@ -6,13 +6,13 @@ They are errors, and each message names a spelling that loads.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from collections.abc import Mapping as MappingOf
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
+from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.modboss._schemas.combined_values import CombinedCodec, normalize_references
 from heliograph.modboss._schemas.mapping import Mapping, sharing
 from heliograph.modboss._schemas.mapping_options import Definition
@@ -33,7 +33,7 @@ IS_AMBIGUITY_TOLERATED: Final = ContextVar("is_ambiguity_tolerated", default=Fal
 _ALL_BITS: Final = 0xFFFF
 _TYPICAL_MULTIPLIERS: Final = frozenset({10, 100, 1000})
 _SCALING_OPTIONS: Final = ("scale", "offset", "scale_factor", "multiply_by", "negative_if")
-_UNIT_WITH_FACTOR: Final = re.compile(r"(0\.[0-9]+) ?([^\W\d].*|[%°].*)")
+_UNIT_WITH_FACTOR: Final = lazy_pattern(r"(0\.[0-9]+) ?([^\W\d].*|[%°].*)")
 
 
 @contextmanager

@@ -37,7 +37,7 @@ OPTIONS: Final = (
 """All options of a mapping other than name, type, address and codec."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, repr=False, eq=False)
 class Definition:
     """A mapping as the user wrote it, before validation."""
 

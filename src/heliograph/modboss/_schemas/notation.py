@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, Final
 
+from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.modboss.errors import shown
 
 FIRST_ADDRESSES: Final[dict[int, tuple[int, int, int, int]]] = {
@@ -32,8 +33,8 @@ def number(text: str) -> Any:
     return int(text[:-2]) if _INTEGRAL_FLOAT.fullmatch(text) else text
 
 
-_HEXADECIMAL: Final = re.compile("[0-9][0-9a-fA-F]{0,15}[hH]")
-_INTEGRAL_FLOAT: Final = re.compile(r"(?:0|[1-9][0-9]{0,39})\.0")
+_HEXADECIMAL: Final = lazy_pattern("[0-9][0-9a-fA-F]{0,15}[hH]")
+_INTEGRAL_FLOAT: Final = lazy_pattern(r"(?:0|[1-9][0-9]{0,39})\.0")
 
 
 def _parse_number(text: str) -> Any:
@@ -64,7 +65,7 @@ def _parse_missing(text: str) -> Any:
 
 # -- Addresses ------------------------------------------------------------------------------------
 
-_SPAN: Final = re.compile(r"(\w+) *(?:-|\.\.) *(\w+)")
+_SPAN: Final = lazy_pattern(r"(\w+) *(?:-|\.\.) *(\w+)")
 
 
 def address(raw: Any) -> Any:
@@ -93,7 +94,7 @@ _MONTHS: Final = (
     "jan|ene|gen|feb|fév|fev|mar|mär|mrz|mrt|apr|avr|abr|mai|may|mag|mei|maj|jun|juin|giu|jul|juil|"
     "lug|aug|aoû|ago|sep|set|oct|okt|ott|out|nov|dec|dez|déc|dic"
 )
-_DATE: Final = re.compile(
+_DATE: Final = lazy_pattern(
     rf"(?i)[0-9]{{1,4}}[-./ ]+(?:{_MONTHS})\w*\.?(?:[-./ ]+[0-9]{{2,4}})?"
     rf"|(?:{_MONTHS})\w*\.?[-./ ]+[0-9]{{1,4}}"
     r"|[0-9]{1,4}([-./])[0-9]{1,2}\1[0-9]{0,4}(?: [0-9:]+)?"
@@ -119,11 +120,11 @@ def address_fix(raw: object) -> str:
 
 # -- Lists in one cell ----------------------------------------------------------------------------
 
-_NUMBERED: Final = re.compile(r"\s*(?:0[xX][0-9a-fA-F]+|-?[0-9]+)\s*=")
-_NAMED: Final = re.compile(r"[^=;,|]+=\s*[0-9]+\s*(?:(?:-|\.\.)\s*[0-9]+\s*)?$")
+_NUMBERED: Final = lazy_pattern(r"\s*(?:0[xX][0-9a-fA-F]+|-?[0-9]+)\s*=")
+_NAMED: Final = lazy_pattern(r"[^=;,|]+=\s*[0-9]+\s*(?:(?:-|\.\.)\s*[0-9]+\s*)?$")
 # A name may contain a comma or a pipe, so these only separate entries if a new entry follows.
-_ENTRY_SEPARATOR: Final = re.compile(r"[;\n]|[,|](?=\s*(?:0[xX][0-9a-fA-F]+|-?[0-9]+)\s*=)")
-_NAMED_ENTRY_SEPARATOR: Final = re.compile(r"[;\n]|[,|](?=[^=;,|]+=)")
+_ENTRY_SEPARATOR: Final = lazy_pattern(r"[;\n]|[,|](?=\s*(?:0[xX][0-9a-fA-F]+|-?[0-9]+)\s*=)")
+_NAMED_ENTRY_SEPARATOR: Final = lazy_pattern(r"[;\n]|[,|](?=[^=;,|]+=)")
 
 
 def names_by_number(pairs: Iterable[tuple[str, Any]]) -> dict[Any, Any]:
@@ -167,8 +168,8 @@ DECIMALS: Final = frozenset(
     {"scale", "offset", "missing", "minimum", "maximum", "alarm_below", "alarm_above"}
     | {"ignore_below", "ignore_above", "counter"}
 )
-_COMMA: Final = re.compile(r"([-+]?[0-9]*),([0-9]+)")
-_THOUSANDS: Final = re.compile(r"[-+]?[1-9][0-9]{0,2}[.,][0-9]{3}")
+_COMMA: Final = lazy_pattern(r"([-+]?[0-9]*),([0-9]+)")
+_THOUSANDS: Final = lazy_pattern(r"[-+]?[1-9][0-9]{0,2}[.,][0-9]{3}")
 
 
 def has_comma(text: str) -> bool:

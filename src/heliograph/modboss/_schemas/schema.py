@@ -9,7 +9,6 @@ import sys
 from collections.abc import Iterable, Iterator
 from collections.abc import Mapping as MappingOf
 from copy import copy
-from dataclasses import replace
 from types import MappingProxyType
 from typing import Any, ClassVar, Final, Self
 
@@ -379,7 +378,7 @@ def _build(
         if field.name.isidentifier() and not hasattr(schema, field.name):
             type.__setattr__(schema, field.name, field)
     declared_by_attribute = dict(fields) | {field.name: field for field in data_fields}
-    schema._schema_body = replace(body, fields=declared_by_attribute)
+    schema._schema_body = body._replace(fields=declared_by_attribute)
     schema._field_attributes = tuple(inherited | declared_by_attribute)
     schema.schema_settings = settings
     schema.mappings = MappingProxyType(by_name)

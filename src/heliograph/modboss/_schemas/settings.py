@@ -9,9 +9,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 from collections.abc import Mapping as MappingOf
-from dataclasses import dataclass, field, fields, replace
+from dataclasses import dataclass, fields, replace
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from heliograph._util.files.problems import did_you_mean
 from heliograph._util.public_classes import set_module
@@ -59,29 +59,22 @@ class Connection(FrozenRecord):
     """The exception code that the device returns for unmapped addresses, if not 2 or 3."""
 
 
-@dataclass(frozen=True, slots=True)
-class Settings:
+class Settings(NamedTuple):
     """A schema's validated device-wide settings."""
 
-    read_limits: MappingOf[ObjectType, int] = field(
-        default_factory=lambda: MappingProxyType(dict(READ_LIMITS))
-    )
-    write_limits: MappingOf[ObjectType, int] = field(
-        default_factory=lambda: MappingProxyType(dict(WRITE_LIMITS))
-    )
-    codec_options: MappingOf[str, Any] = field(default_factory=lambda: MappingProxyType({}))
+    read_limits: MappingOf[ObjectType, int] = frozendict(READ_LIMITS)
+    write_limits: MappingOf[ObjectType, int] = frozendict(WRITE_LIMITS)
+    codec_options: MappingOf[str, Any] = frozendict()
     """Default options, such as `word_order`, for every codec that accepts them."""
-    connection: Connection = field(default_factory=Connection)
-    about: MappingOf[str, Any] = field(default_factory=lambda: MappingProxyType({}))
+    connection: Connection = Connection()
+    about: MappingOf[str, Any] = frozendict()
     """The author's notes about the device. They don't affect how it is read or written."""
-    first: MappingOf[ObjectType, int] = field(
-        default_factory=lambda: MappingProxyType(dict.fromkeys(OBJECT_TYPES, 0))
-    )
+    first: MappingOf[ObjectType, int] = frozendict.fromkeys(OBJECT_TYPES, 0)
     """The address of the first object of each type in the schema's numbering."""
 
     def changed(self, options: MappingOf[str, Any]) -> tuple[Settings, list[Fault]]:
         """Return a copy with `options` applied, and a list of errors in those options."""
-        settings = replace(self, first=Settings().first)
+        settings = self._replace(first=Settings().first)
         faults = []
         for option in options:
             if option not in _CHECKS:
@@ -91,7 +84,7 @@ class Settings:
             value = options.get(option)
             if value is not None:
                 changes, new_faults = check(option, value, settings)
-                settings = replace(settings, **changes)
+                settings = settings._replace(**changes)
                 faults += new_faults
         return settings, faults
 

@@ -5,15 +5,14 @@ from __future__ import annotations
 
 import datetime as dt
 import enum
-import re
 from collections.abc import Callable
 from collections.abc import Mapping as MappingOf
-from dataclasses import dataclass, replace
 from functools import partial
 from itertools import takewhile
 from typing import Any, Final, NamedTuple, TypeVar, get_args, overload
 
 from heliograph._util.files.problems import did_you_mean
+from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph._util.signatures import signature_of
 from heliograph.modboss.codecs._arrays import Array
 from heliograph.modboss.codecs._base import Codec, Compiled, Endian, RegisterCodec
@@ -196,7 +195,7 @@ NAMES: Final = tuple(_CODECS)
 
 _FLOATS: Final = frozenset(get_args(FloatName))
 
-_ARRAY: Final = re.compile(r"(\w+)\[([0-9]{0,5})\]")
+_ARRAY: Final = lazy_pattern(r"(\w+)\[([0-9]{0,5})\]")
 
 
 def codec(name: str, **options: Any) -> Codec[Any]:
@@ -356,8 +355,7 @@ def _find_option_error(
 # -- Codecs and their functions --------------------------------------------------------------------
 
 
-@dataclass(frozen=True, slots=True)
-class Function:
+class Function(NamedTuple):
     """The encode or decode function of a codec."""
 
     name: str
@@ -368,8 +366,7 @@ class Function:
     """The error message that explains why `call` is None."""
 
 
-@dataclass(frozen=True, slots=True)
-class Resolved:
+class Resolved(NamedTuple):
     """A codec together with its encode and decode functions."""
 
     codec: Any
@@ -389,7 +386,7 @@ class Resolved:
         """Return the codec specialized for a mapping of `count` addresses."""
         if self.aliased is not None:
             fitted = _resolve_object(self.aliased.fitted(count))
-            return replace(self, encoder=fitted.encoder, decoder=fitted.decoder)
+            return self._replace(encoder=fitted.encoder, decoder=fitted.decoder)
         return _resolve_object(self.codec.fitted(count)) if isinstance(self.codec, Codec) else self
 
     def compiled(self, count: int) -> Compiled:

@@ -8,12 +8,13 @@ import re
 from abc import abstractmethod
 from typing import Any, Final, Literal, TypeAlias, TypeVar
 
+from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.modboss.codecs._base import Endian, Metadata, Order, RegisterCodec
 from heliograph.modboss.errors import CodecError, CodecInputError, shown
 
 _T = TypeVar("_T")
 
-_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+_SURROGATE: Final = lazy_pattern("[\ud800-\udfff]")
 
 Pad: TypeAlias = Literal["nul", "space"]
 """The padding that fills the registers after a string."""
@@ -316,7 +317,7 @@ def _parse_mac(value: object) -> bytes:
 
 
 _PAIR: Final = "[0-9a-fA-F]{2}"
-_MAC: Final = re.compile(f"(?:{_PAIR}:){{5}}{_PAIR}|(?:{_PAIR}-){{5}}{_PAIR}")
+_MAC: Final = lazy_pattern(f"(?:{_PAIR}:){{5}}{_PAIR}|(?:{_PAIR}-){{5}}{_PAIR}")
 
 
 def _parse_address[A: (ipaddress.IPv4Address, ipaddress.IPv6Address)](

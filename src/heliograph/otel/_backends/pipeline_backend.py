@@ -31,7 +31,6 @@ from heliograph.otel._process.forks import restart_after_fork
 from heliograph.otel._recording.attributes import AttributeLimits
 from heliograph.otel._recording.bound_fields import BoundFields
 from heliograph.otel._recording.demand import Demand
-from heliograph.otel._recording.ids import RandomIds
 from heliograph.otel._settings.configuration import Options, Settings, Signal
 
 if TYPE_CHECKING:
@@ -217,7 +216,7 @@ def _span_destination(
         pipeline.putter("traces"),
         pipeline.sampler,
         settings.span_limits,
-        options.id_generator or RandomIds(),
+        options.id_generator,
         processors=pipeline.span_processors,
         demand=demand,
     )

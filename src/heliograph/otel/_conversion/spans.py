@@ -15,7 +15,6 @@ import threading
 from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
 from functools import lru_cache, partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
@@ -120,7 +119,6 @@ _RUNS_LAST: Final = 1
 _attached_bridges: Final[list[SpanBridge]] = []
 
 
-@dataclass(slots=True, repr=False, eq=False)
 class OwnTracing:
     """Tracing settings for the built-in pipeline.
 
@@ -135,13 +133,23 @@ class OwnTracing:
         demand: If set, spans are only built while it has a receiver.
     """
 
-    resource: Resource
-    on_end: Callable[[OwnSpan], None]
-    sampler: Sampler = DEFAULT_ON
-    limits: SpanLimits = field(default_factory=SpanLimits)
-    ids: IdGenerator = field(default_factory=RandomIds)
-    processors: Sequence[SpanProcessor] = ()
-    demand: Demand | None = None
+    def __init__(
+        self,
+        resource: Resource,
+        on_end: Callable[[OwnSpan], None],
+        sampler: Sampler = DEFAULT_ON,
+        limits: SpanLimits | None = None,
+        ids: IdGenerator | None = None,
+        processors: Sequence[SpanProcessor] = (),
+        demand: Demand | None = None,
+    ) -> None:
+        self.resource = resource
+        self.on_end = on_end
+        self.sampler = sampler
+        self.limits = limits or SpanLimits()
+        self.ids = ids or RandomIds()
+        self.processors = processors
+        self.demand = demand
 
 
 class SpanBridge:

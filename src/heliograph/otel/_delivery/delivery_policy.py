@@ -30,7 +30,6 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections import deque
-from dataclasses import dataclass, field
 from enum import Enum
 from itertools import pairwise
 from math import ceil
@@ -181,32 +180,37 @@ class CollectorState(Enum):
     """The collector rejects everything. Export is suspended, except for one probe per minute."""
 
 
-@dataclass(slots=True, repr=False, eq=False)
 class ExportRequest:
     """A pending export request, which may be split into parts that are sent separately."""
 
-    items: int
-    content: Any = None
-    """The payload, which is opaque to everything except the request's source."""
-    entry: Any = None
-    """The request's record in the disk buffer, if it is stored there."""
-    urgent: bool = True
-    """Whether the backlog rate limit is bypassed, because the request is live or being flushed."""
-    parts: list[tuple[int, int]] = field(default_factory=list)
-    """A stack of the remaining `(start, stop)` item ranges. The last one is sent next."""
-    delivered: int = 0
-    rejections: int = 0
-    suspects: dict[tuple[int, int], int] = field(default_factory=dict)
-    """The parts that may be invalid, each with the number of successes before its rejection."""
-    failures: int = 0
-    """The number of transient failures since a part was last delivered."""
-    retry_at: float | None = None
-    """When the request is due again, or None if it has never been deferred."""
-    is_resend: bool = False
-    """Whether the request was already delivered once."""
-
-    def __post_init__(self) -> None:
-        self.parts = [(0, self.items)]
+    def __init__(
+        self,
+        items: int,
+        content: Any = None,
+        entry: Any = None,
+        *,
+        urgent: bool = True,
+        is_resend: bool = False,
+    ) -> None:
+        self.items = items
+        self.content = content
+        """The payload, which is opaque to everything except the request's source."""
+        self.entry = entry
+        """The request's record in the disk buffer, if it is stored there."""
+        self.urgent = urgent
+        """Whether the request is live or being flushed, and so bypasses the backlog rate limit."""
+        self.parts = [(0, items)]
+        """A stack of the remaining `(start, stop)` item ranges. The last one is sent next."""
+        self.delivered = 0
+        self.rejections = 0
+        self.suspects: dict[tuple[int, int], int] = {}
+        """The parts that may be invalid, each with the number of successes before its rejection."""
+        self.failures = 0
+        """The number of transient failures since a part was last delivered."""
+        self.retry_at: float | None = None
+        """When the request is due again, or None if it has never been deferred."""
+        self.is_resend = is_resend
+        """Whether the request was already delivered once."""
 
     @property
     def is_intact(self) -> bool:

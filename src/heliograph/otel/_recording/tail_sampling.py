@@ -96,19 +96,21 @@ class TailSampling(FrozenRecord):
         object.__setattr__(self, "quiet_spans", tuple(sorted(self.quiet_spans)))
 
 
-@dataclass(slots=True, repr=False, eq=False)
 class _Trace:
-    open_roots: int = 0
-    """The number of open spans that have no parent in this process."""
-    spans: list[Any] = field(default_factory=list)
-    """Finished spans that await a decision."""
-    unsampled: list[Any] = field(default_factory=list)
-    """Spans that are only exported if a later span fails or is slow."""
-    always_export: bool = False
-    """Whether a span failed or was slow, so that the whole trace is exported."""
-    is_health_check: bool = False
-    is_quiet: bool = False
-    """Whether the trace started with one of `TailSampling.quiet_spans`."""
+    __slots__ = ("always_export", "is_health_check", "is_quiet", "open_roots", "spans", "unsampled")
+
+    def __init__(self) -> None:
+        self.open_roots = 0
+        """The number of open spans that have no parent in this process."""
+        self.spans: list[Any] = []
+        """Finished spans that await a decision."""
+        self.unsampled: list[Any] = []
+        """Spans that are only exported if a later span fails or is slow."""
+        self.always_export = False
+        """Whether a span failed or was slow, so that the whole trace is exported."""
+        self.is_health_check = False
+        self.is_quiet = False
+        """Whether the trace started with one of `TailSampling.quiet_spans`."""
 
 
 class TailSampler(ObservingSampler):
