@@ -67,6 +67,7 @@ format: $(DEV) ## format the code and apply ruff's fixes
 
 generated: $(DEV) ## regenerate code, reference pages and dashboards
 	$(BIN)/python -m heliograph catalog generate
+	$(BIN)/python -m heliograph catalog generate --below catalogs/beam
 	$(BIN)/python -m scripts.generate
 
 docs: $(DEV) ## build the site in docs/_build/html
@@ -93,7 +94,9 @@ layers: $(DEV) ## check the import contracts in .importlinter
 
 generated-check: $(DEV) ## validate the catalogs and check that their outputs are up to date
 	$(BIN)/python -m heliograph catalog generate --check
+	$(BIN)/python -m heliograph catalog generate --check --below catalogs/beam
 	$(BIN)/python -m heliograph catalog check --strict
+	$(BIN)/python -m heliograph catalog check --strict --below catalogs/beam
 
 ##@ Further steps of `make test-all`
 

@@ -24,7 +24,7 @@ PROJECT = Path(__file__).parents[2]
 CATALOGS = {
     path.relative_to(PROJECT / "catalogs").as_posix()
     for path in (PROJECT / "catalogs").rglob("*")
-    if path.is_file()
+    if path.is_file() and path.name != "pyproject.toml"
 }
 ONE_PAGE = "docs/start/one-page.md"
 EXTRAS = {

@@ -41,11 +41,7 @@ class PageServer(ServerProcess):
         cwd: Path = REPOSITORY,
         **variables: str,
     ) -> None:
-        defaults = {
-            "DATA_DIRECTORY": str(directory),
-            # The default would include this project's catalogs, which redact paths.
-            "HELIOGRAPH_CATALOGS": "heliograph",
-        }
+        defaults = {"DATA_DIRECTORY": str(directory)}
         super().__init__(
             [sys.executable, "-m", *command],
             directory / "server.log",

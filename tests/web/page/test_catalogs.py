@@ -14,6 +14,7 @@ from heliograph.catalog import Catalog, load_text
 from heliograph.web import Page
 from heliograph.web._page.live_page import create_redactor, live_page
 from heliograph.web._routes import Routes, WebRequest
+from tests.support.processes import REPOSITORY
 
 STALL_CATALOG = """
 catalog: stall
@@ -61,3 +62,11 @@ def test_conflicting_catalog_is_shown_with_its_error(tmp_path: Path) -> None:
 
     assert [listed["name"] for listed in data["catalogs"]] == ["mine"]
     assert "heliograph.catalog.violation" in data["faults"][0]
+
+
+@pytest.mark.medium
+def test_service_in_a_clone_of_the_repository_shows_request_paths(monkeypatch) -> None:
+    monkeypatch.chdir(REPOSITORY / "examples")
+    monkeypatch.delenv("HELIOGRAPH_CATALOGS", raising=False)
+    attributes = {"url.path": "/orders/7"}
+    assert create_redactor().attributes(attributes) == attributes
