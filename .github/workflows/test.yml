@@ -28,10 +28,10 @@ jobs:
     env:
       HELIOGRAPH_TEST_TIMEOUT: "120"
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: ${{ matrix.python }}
       - run: python -m pip install --constraint constraints.txt nox
