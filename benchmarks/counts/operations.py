@@ -423,8 +423,8 @@ async def without_collector() -> None:
 
 
 async def with_instrument() -> None:
-    from opentelemetry.sdk._logs import LoggerProvider
-    from opentelemetry.sdk._logs.export import BatchLogRecordProcessor, InMemoryLogRecordExporter
+    from opentelemetry.sdk.logs import LoggerProvider
+    from opentelemetry.sdk.logs.export import BatchLogRecordProcessor, InMemoryLogRecordExporter
 
     from heliograph import otel
 

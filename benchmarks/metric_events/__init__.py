@@ -28,7 +28,7 @@ from typing import Any
 
 import numpy as np
 import prometheus_client
-from opentelemetry.sdk._logs.export import LogRecordExporter, LogRecordExportResult
+from opentelemetry.sdk.logs.export import LogRecordExporter, LogRecordExportResult
 
 from benchmarks.harness import Baseline, Case, Effort, Row, Side, measure
 from heliograph import Span, execute, metrics, otel, web

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 from uuid import uuid4
 
 from opentelemetry import trace
+from opentelemetry.logs import set_logger_provider
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.sampling import ParentBasedTraceIdRatio
 
@@ -29,7 +30,6 @@ from benchmarks.otel.export import FLUSH_TIMEOUT_S, SdkExport
 from benchmarks.otel.single_span import CATALOG
 from heliograph import otel
 from heliograph.catalog import Catalog, load_text
-from heliograph.otel._recording.sdk_names import set_logger_provider
 
 __all__ = ["CALLS", "rows", "side_process"]
 

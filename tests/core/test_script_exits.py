@@ -7,17 +7,14 @@ import sys
 from types import ModuleType
 
 import pytest
+from opentelemetry.sdk.logs import LoggerProvider
+from opentelemetry.sdk.logs.export import InMemoryLogRecordExporter, SimpleLogRecordProcessor
 
 import heliograph
 from heliograph import otel
 from heliograph._core import declared_catalogs
 from heliograph.catalog import Catalog, load_text
 from heliograph.testing import capture
-from tests.support.sdk_logs import (
-    InMemoryLogRecordExporter,
-    LoggerProvider,
-    SimpleLogRecordProcessor,
-)
 from tests.support.standalone import import_standalone
 
 PAGE = """

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 import pytest
+from opentelemetry.sdk.logs import ReadableLogRecord
 from opentelemetry.sdk.metrics.export import (
     ExponentialHistogramDataPoint,
     HistogramDataPoint,
@@ -15,7 +16,6 @@ from opentelemetry.sdk.metrics.export import (
 from opentelemetry.sdk.trace import ReadableSpan
 
 from heliograph.otel._recording.recorded_span import OwnSpan
-from tests.support.sdk_logs import ReadableLogRecord
 
 
 def snapshot_spans(spans: Sequence[OwnSpan | ReadableSpan]) -> list[dict[str, Any]]:

@@ -19,8 +19,11 @@ from urllib.parse import urlsplit
 
 import pytest
 from opentelemetry import trace
+from opentelemetry.exporter.otlp.proto.http.log_exporter import OTLPLogExporter
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+from opentelemetry.sdk.logs import LoggerProvider
+from opentelemetry.sdk.logs.export import SimpleLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
 from opentelemetry.sdk.trace import TracerProvider
@@ -33,7 +36,6 @@ from heliograph.catalog import Catalog, load_text
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import NEVER_S, exporting
 from tests.support.known_catalogs import forget_catalogs
-from tests.support.sdk_logs import LoggerProvider, OTLPLogExporter, SimpleLogRecordProcessor
 from tests.support.standalone import import_standalone
 from tests.support.timeouts import WAIT_TIMEOUT_S
 

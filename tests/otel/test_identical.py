@@ -17,6 +17,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from opentelemetry import trace
+from opentelemetry.sdk.logs import LoggerProvider, ReadableLogRecord
+from opentelemetry.sdk.logs.export import InMemoryLogRecordExporter, SimpleLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader, MetricsData
 from opentelemetry.sdk.resources import Resource
@@ -37,12 +39,6 @@ from heliograph.otel._recording.recorded_span import OwnSpan, readable
 from heliograph.testing import FrozenClock, frozen_clock
 from tests.otel.snapshots import snapshot_log, snapshot_metrics, snapshot_spans
 from tests.otel.suites.metric_conversion import to_metrics_data
-from tests.support.sdk_logs import (
-    InMemoryLogRecordExporter,
-    LoggerProvider,
-    ReadableLogRecord,
-    SimpleLogRecordProcessor,
-)
 
 RESOURCE = Resource({"service.name": "test"})
 

@@ -14,7 +14,7 @@ import logging, sys
 from opentelemetry import trace
 from opentelemetry.sdk.trace import SpanProcessor
 from heliograph import otel
-from heliograph.otel._recording.sdk_names import get_logger_provider
+from opentelemetry.logs import get_logger_provider
 
 limits = otel.AttributeLimits(text=int(sys.argv[2]), stacktrace=0) if sys.argv[2:] else None
 otel.configure(auto_instrument=True, exit_timeout=120, attribute_limits=limits)

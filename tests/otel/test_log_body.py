@@ -23,10 +23,13 @@ spans:
   mill.order: {brief: An order, metadata: [grain]}
 """
 PROVIDER = """
-from tests.support.sdk_logs import *
+from opentelemetry.logs import set_logger_provider
+from opentelemetry.sdk.logs import LoggerProvider
+from opentelemetry.sdk.logs.export import SimpleLogRecordProcessor
+from opentelemetry.exporter.otlp.proto.http.log_exporter import OTLPLogExporter
 provider = LoggerProvider()
 provider.add_log_record_processor(SimpleLogRecordProcessor(OTLPLogExporter()))
-logs_api.set_logger_provider(provider)
+set_logger_provider(provider)
 """
 INSTRUMENT = f"""{PROVIDER}
 import heliograph.otel

@@ -116,7 +116,7 @@ def test_live_page_gets_the_next_log_event(mill, tmp_path, has_continued_a_trace
 ADDING_PROCESSORS = """
 import sys
 from opentelemetry import _logs, trace
-from opentelemetry.sdk._logs.export import InMemoryLogRecordExporter, SimpleLogRecordProcessor
+from opentelemetry.sdk.logs.export import InMemoryLogRecordExporter, SimpleLogRecordProcessor
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from heliograph import otel

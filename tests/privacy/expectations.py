@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from fnmatch import fnmatchcase
-from importlib.metadata import version
 from typing import NamedTuple
 
 from tests.privacy import scrubbers
@@ -44,7 +43,6 @@ class Absent(NamedTuple):
     when: Callable[[Run], bool]
 
 
-_SDK_VERSION = tuple(map(int, version("opentelemetry-sdk").split(".")[:2]))
 _HANDLERS = "Console|JsonLines|LogLine|failure events"
 _SNAPSHOTS = "stream|pytest"
 _LOCAL_METRICS = "scrape|page metrics"
@@ -139,15 +137,6 @@ ACCEPTED = [
         ),
     ),
 ]
-if _SDK_VERSION < (1, 46):
-    ACCEPTED.append(
-        Accepted(
-            "processor: _on_ending *",
-            "OTLP spans|page",
-            "The SDK's spans are read-only in this hook, so the scrubber has no effect.",
-            lambda run: run.has_own_providers,
-        )
-    )
 ABSENT = [
     Absent(
         "event: *|bound: *",

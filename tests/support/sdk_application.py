@@ -5,17 +5,13 @@ from __future__ import annotations
 
 from typing import Any
 
+from opentelemetry.sdk.logs import LoggerProvider
+from opentelemetry.sdk.logs.export import InMemoryLogRecordExporter, SimpleLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
-
-from tests.support.sdk_logs import (
-    InMemoryLogRecordExporter,
-    LoggerProvider,
-    SimpleLogRecordProcessor,
-)
 
 
 class SdkApplication:

@@ -11,11 +11,11 @@ from pathlib import Path
 from types import CodeType
 from typing import TYPE_CHECKING, Any
 
+from opentelemetry import logs as logs_api
 from opentelemetry import metrics, trace
 
 from heliograph._tools.generators import standalone, standalone_runtime
 from heliograph.catalog import load_text
-from tests.support.sdk_logs import logs_api
 
 if TYPE_CHECKING:
     import pytest

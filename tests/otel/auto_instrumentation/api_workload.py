@@ -19,12 +19,10 @@ import sys
 import time
 from contextlib import suppress
 from dataclasses import dataclass, field
-from importlib import import_module
-from importlib.util import find_spec
 from random import Random
 from typing import Any
 
-from opentelemetry import metrics, propagate, trace
+from opentelemetry import logs, metrics, propagate, trace
 from opentelemetry.context import Context
 from opentelemetry.sdk.trace import SpanProcessor
 from opentelemetry.sdk.trace.id_generator import IdGenerator
@@ -38,10 +36,6 @@ from opentelemetry.trace import (
     TraceFlags,
     TraceState,
 )
-
-# SDK 1.46 removed the underscore from the names of the modules for logs.
-PRIVATE = "" if find_spec("opentelemetry.sdk.logs") else "_"
-logs: Any = import_module(f"opentelemetry.{PRIVATE}logs")
 
 FIRST_TIMESTAMP_NS = 1_700_000_000 * 10**9
 """The explicit timestamps start here, and stay within one second of it."""
@@ -309,8 +303,7 @@ class Workload:
             "unit": self.random.choice(["", "s", "By", "{item}"]),
             "description": self.random.choice(["", "What it is"]),
         }
-        has_advisory = "_attributes_advisory" in inspect.signature(meter.create_counter).parameters
-        if instrument.input == "advisory" and has_advisory:
+        if instrument.input == "advisory":
             options["_attributes_advisory"] = ["k0"]
         if instrument.kind == "histogram" and self.chance(0.5):
             bounds = self.random.choice([[1, 10], [0.5], [0, 5, 100.0]])
@@ -345,8 +338,11 @@ class Workload:
 
 
 def set_up_sdk() -> None:
+    from opentelemetry.exporter.otlp.proto.http.log_exporter import OTLPLogExporter
     from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
     from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
+    from opentelemetry.sdk.logs import LoggerProvider
+    from opentelemetry.sdk.logs.export import BatchLogRecordProcessor
     from opentelemetry.sdk.metrics import MeterProvider
     from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
     from opentelemetry.sdk.trace import TracerProvider
@@ -359,11 +355,8 @@ def set_up_sdk() -> None:
     reader = PeriodicExportingMetricReader(OTLPMetricExporter())
     metrics.set_meter_provider(MeterProvider([reader]))
 
-    exporter = import_module(f"opentelemetry.exporter.otlp.proto.http.{PRIVATE}log_exporter")
-    processors = import_module(f"opentelemetry.sdk.{PRIVATE}logs.export")
-    logger_provider = import_module(f"opentelemetry.sdk.{PRIVATE}logs").LoggerProvider()
-    processor = processors.BatchLogRecordProcessor(exporter.OTLPLogExporter())
-    logger_provider.add_log_record_processor(processor)
+    logger_provider = LoggerProvider()
+    logger_provider.add_log_record_processor(BatchLogRecordProcessor(OTLPLogExporter()))
     logs.set_logger_provider(logger_provider)
 
 

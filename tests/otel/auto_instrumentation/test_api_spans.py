@@ -151,7 +151,7 @@ def test_api_spans_export_the_same_data_as_sdk_spans(
 
 
 class AttributeSampler(Sampler):
-    """Returns what it adds, and nothing else, as the SDK's samplers do from 1.46 on."""
+    """Returns what it adds, and nothing else, as the SDK's samplers do."""
 
     def __init__(self, added: dict[str, str] | None) -> None:
         self.added = added

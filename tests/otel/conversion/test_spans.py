@@ -626,11 +626,7 @@ def test_span_limits_are_enforced(create_harness: Callable[..., BridgeHarness]) 
         baking.measurements["loaves"] = 1
 
     exported = harness.span("bake bread")
-    # Up to version 1.45 the SDK keeps the latest ones, then the first ones.
-    assert dict(exported.attributes or {}) in (
-        {"seeds": "pop", "bakery.loaves": 1},
-        {"bakery.oven": "lef", "order.id": "A-1"},
-    )
+    assert exported.attributes == {"bakery.oven": "lef", "order.id": "A-1"}
     assert exported.dropped_attributes == 2
     assert [event.name for event in exported.events] == ["two"]
     assert (exported.dropped_events, exported.dropped_links) == (1, 1)

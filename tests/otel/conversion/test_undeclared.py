@@ -16,6 +16,8 @@ from unittest.mock import ANY
 from uuid import UUID
 
 import pytest
+from opentelemetry.sdk.logs import LoggerProvider
+from opentelemetry.sdk.logs.export import InMemoryLogRecordExporter, SimpleLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import InMemoryMetricReader
 from opentelemetry.sdk.trace import TracerProvider
@@ -33,11 +35,6 @@ from heliograph.otel import ConfigurationError, TailSampling, configure, instrum
 from heliograph.otel._settings.catalogs import UndeclaredTracker
 from tests.support.exporting import NEVER_S, exporting, run_script
 from tests.support.scripted_collector import is_first_zero, serve_otlp_http
-from tests.support.sdk_logs import (
-    InMemoryLogRecordExporter,
-    LoggerProvider,
-    SimpleLogRecordProcessor,
-)
 from tests.support.threads import run_concurrently
 from tests.support.timeouts import WAIT_TIMEOUT_S
 

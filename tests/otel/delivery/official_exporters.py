@@ -17,7 +17,7 @@ CATALOGS = ["modboss", "partisan"]
 
 
 def exporter_class(signal: str, name: str) -> Any:
-    """Load an exporter by its name, because the modules for logs were renamed in version 1.46."""
+    """Load a signal's exporter by the name of its entry point."""
     return entry_points(group=f"opentelemetry_{signal}_exporter")[name].load()
 
 

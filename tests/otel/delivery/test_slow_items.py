@@ -12,6 +12,8 @@ from typing import Any
 
 import pytest
 from opentelemetry import trace
+from opentelemetry.logs import LogRecord
+from opentelemetry.sdk.logs import ReadableLogRecord
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import ReadableSpan
 
@@ -23,7 +25,6 @@ from heliograph.otel._delivery.export_queues import Queue
 from heliograph.otel._delivery.export_thread import Reports, Sender
 from heliograph.otel._delivery.sdk_batches import decode_batch
 from heliograph.otel._process import deadline
-from heliograph.otel._recording.sdk_names import LogRecord, ReadableLogRecord
 from heliograph.otel._settings import queueing
 
 RESOURCE = Resource({})

@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from importlib.metadata import version
 from typing import TYPE_CHECKING
 
 import pytest
@@ -218,7 +217,6 @@ trace.get_tracer("shop").start_span("order").end()
 """
 
 
-@pytest.mark.skipif(version("opentelemetry-sdk").startswith("1.43."), reason="no fork hook")
 def test_renamed_fork_hook_of_the_sdk_is_logged(receiver: ScriptedCollector) -> None:
     completed = run_script(RENAMED_HOOK, export_to=receiver)
 

@@ -22,9 +22,9 @@ early = Recorder(history) if sys.argv[2] == "early" else None
 
 import logging
 from opentelemetry import trace
-from opentelemetry._logs import set_logger_provider
+from opentelemetry.logs import set_logger_provider
 from opentelemetry.instrumentation.logging.handler import LoggingHandler
-from opentelemetry.sdk._logs import LoggerProvider
+from opentelemetry.sdk.logs import LoggerProvider
 from opentelemetry.sdk.resources import Resource
 from opentelemetry.sdk.trace import TracerProvider
 

@@ -116,7 +116,7 @@ class _MaskingSdkSpan(SdkSpan):
     ) -> None:
         if sensitive := sensitive_texts(exception):
             self._sensitive_texts = sensitive
-            # Since SDK 1.46, `set_status` doesn't replace a description.
+            # The SDK's `set_status` doesn't replace a description.
             self._status = masked_status(self.status, None, sensitive)
             attributes = with_masked_texts(exception, attributes)
         super().record_exception(exception, attributes, *args, **options)

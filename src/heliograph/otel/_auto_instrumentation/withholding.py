@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 # its span reaches the queue, so only open spans and those that sampling discards count here.
 _MAX_FAILED_SPANS: Final = 100_000
 _failed_spans: Final[OrderedDict[tuple[int, int], bool]] = OrderedDict()
-# Log records have slots since SDK 1.46, so they are marked by their addresses, which the reference
-# reserves. A mark only lasts from the processor to the queue, unless no bridge is connected.
+# Log records have slots, so they are marked by their addresses, which the reference reserves. A
+# mark only lasts from the processor to the queue, unless no bridge is connected.
 _MAX_FAILED_RECORDS: Final = 1_000
 _failed_records: Final[OrderedDict[int, object]] = OrderedDict()
 
