@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, Union
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Optional, TypeAlias, Union
 
 from heliograph import EMPTY
 from heliograph._core import declared_catalogs
@@ -38,7 +38,7 @@ _SPAN_UNITS: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})
 class Traits:
     """The declared properties of an event, or the defaults for an undeclared one."""
 
-    severity: Severity | None
+    severity: Optional[Severity]  # noqa: UP045 - keeps the import lazy
     """`"error"` for a span's exception; None if it is not declared."""
     kind: Literal["point", "start", "stop", "exception"]
     """For an undeclared event, this is inferred from the last segment of its name."""

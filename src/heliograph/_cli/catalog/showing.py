@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from shutil import get_terminal_size
 from textwrap import wrap
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Optional
 
 import click
 
@@ -38,7 +38,7 @@ class _Selection:
     """The current name, which differs from `requested_name` if that is an alias."""
     events: tuple[EventSpec, ...]
     """The event, or the three events of a span."""
-    span: SpanSpec | None
+    span: Optional[SpanSpec]  # noqa: UP045 - keeps the import lazy
     metrics: tuple[MetricSpec, ...]
     whole_span: bool
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, Optional
 
 from heliograph._util.deferred_types import defer_import
 from heliograph._util.public_classes import set_module
@@ -43,7 +43,7 @@ class SignalHealth(FrozenRecord):
     dropped: Mapping[str, int] = field(default_factory=dict)
     error: str | None = None
     unavailable: bool = False
-    on_disk: Waiting | None = None
+    on_disk: Optional[Waiting] = None  # noqa: UP045 - keeps the import lazy
     retry_after: float = 0.0
 
 

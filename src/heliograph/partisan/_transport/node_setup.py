@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Optional
 
 from heliograph.partisan._channels import Channel
 from heliograph.partisan._limits import Admission, Limits
@@ -36,7 +36,7 @@ class Setup:
     tls: Tls | None
     protocol: ProtocolConfig
     emulate_erlang: bool
-    faults: Faults | None
+    faults: Optional[Faults]  # noqa: UP045 - keeps the import lazy
     manager: Manager
     random: Random
     keyring: Keyring | None = None
