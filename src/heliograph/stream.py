@@ -50,6 +50,8 @@ from heliograph.events import (
     StreamOverflowMeasurements,
     StreamOverflowMetadata,
 )
+lazy from heliograph._plain import pairs
+lazy from heliograph._secret_patterns.scanner import SecretScanner
 
 # Filters an event's measurements and metadata before the reader sees them.
 _Guard: TypeAlias = Callable[
@@ -132,13 +134,9 @@ def printable_values(snapshot: Snapshot) -> tuple[Mapping[str, Any], Mapping[str
     elif event == POLLER_FAILURE.name:
         event = snapshot.metadata.get("event_name") or snapshot.metadata.get("name", event)
     if policy.hides_messages(event):
-        from heliograph._plain import pairs  # slow to import
-
         metadata = pairs(metadata, without={"stacktrace"}, messages=False)
     keys = policy.hidden_metadata(snapshot.event) | policy.hidden_measurements(snapshot.event)
     keys |= policy.sensitive_context | policy.sensitive_bindings
-    from heliograph._secret_patterns.scanner import SecretScanner  # slow to import
-
     scanner = SecretScanner(keys)
     return (
         scanner.fields(measurements, policy.declared_measurements.get(snapshot.event, ())),

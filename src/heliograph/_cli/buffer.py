@@ -10,7 +10,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 from click.core import ParameterSource
@@ -18,10 +18,12 @@ from click.core import ParameterSource
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option, plural
 from heliograph._util.formatting import format_duration, format_size
-
-if TYPE_CHECKING:
-    from heliograph.store._inspection import Contents
-    from heliograph.store._settings import Signal
+lazy from heliograph.apps._buffer_export import COLUMNS, export_buffer, json_line, rows
+lazy from heliograph.otel import ConfigurationError
+lazy from heliograph.store._directories import BRIDGE_PREFIX
+lazy from heliograph.store._inspection import Contents, inspect_buffer, requests
+lazy from heliograph.store._segment import SUFFIX, parse_name
+lazy from heliograph.store._settings import Signal
 
 _EPILOG: Final = """\b
 Examples:
@@ -57,8 +59,6 @@ def buffer() -> None:
 
 def _reject_store_directory(_ctx: click.Context, _param: click.Parameter, directory: str) -> str:
     """Reject the subdirectory of one process, which would look like an empty buffer."""
-    from heliograph.store._segment import SUFFIX, parse_name
-
     path = Path(directory).resolve()
     if path.name.isdecimal() and any(parse_name(file)[0] for file in path.glob(f"*{SUFFIX}")):
         raise click.BadParameter(
@@ -91,8 +91,6 @@ def show(ctx: click.Context, directory: str, journal: str | None, output: Output
 
     Each process has its own store. The drain rate is measured over two seconds.
     """
-    from heliograph.store._inspection import inspect_buffer
-
     stores = inspect_buffer(directory, journal)
     earlier: dict[int, Contents] = {}
     if any(store.living and _count_pending(store) for store in stores):
@@ -155,8 +153,6 @@ def _is_in_use(stores: Iterable[Contents]) -> bool:
 
 def _note_other_locations(output: Output, directory: str, stores: Iterable[Contents]) -> None:
     """Point out where else the data may be: in a nested buffer, or in another directory."""
-    from heliograph.store._directories import BRIDGE_PREFIX
-
     for nested in sorted(Path(directory).glob(f"{BRIDGE_PREFIX}*")):
         output.note(f"{nested} is a separate buffer for another destination, and is not included")
     if not _is_in_use(stores):
@@ -239,9 +235,6 @@ def export(
     read from a file. The latest readings of a running process may still be in memory and are not
     included.
     """
-    from heliograph.apps._buffer_export import json_line
-    from heliograph.store._inspection import inspect_buffer, requests
-
     _note_other_locations(output, directory, inspect_buffer(directory, journal))
     unreadable: dict[str, str] = {}
 
@@ -265,8 +258,6 @@ def export(
 
 
 def _write_csv(signal: Signal, read: Callable[[], Iterable[bytes]]) -> None:
-    from heliograph.apps._buffer_export import COLUMNS, rows
-
     # Read the data twice, because the header needs all column names before the first row.
     names: dict[str, None] = {}
     for request in read():
@@ -331,10 +322,6 @@ def send(
     ENDPOINT is the collector's base URL. It defaults to OTEL_EXPORTER_OTLP_ENDPOINT and related
     environment variables, or http://localhost:4318. Stores that are in use are skipped.
     """
-    from heliograph.apps._buffer_export import export_buffer
-    from heliograph.otel import ConfigurationError
-    from heliograph.store._inspection import inspect_buffer
-
     header_values = dict(map(_parse_header, headers))
     _note_other_locations(output, directory, inspect_buffer(directory, journal))
     try:

@@ -14,7 +14,7 @@ from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import click
 
@@ -30,13 +30,22 @@ from heliograph._cli.verdict import (
 )
 from heliograph._util.import_errors import install_hint
 from heliograph.apps._process_signals import SIGNAL_POLL_INTERVAL_S, stop_on_signals
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect import Address, Batch, Receiver
-    from heliograph.apps.collect._conformance.command import Command
-    from heliograph.apps.collect._printed_views import View
-    from heliograph.apps.collect._terminal_text import Line
-
+lazy from heliograph.apps.collect import Address, Batch, Receiver
+lazy from heliograph.apps.collect._conformance.command import Command
+lazy from heliograph.apps.collect._http_server import Origins
+lazy from heliograph.apps.collect._page import ReceivedPage
+lazy from heliograph.apps.collect._printed_views import LineBlock, View, Viewer, json_objects
+lazy from heliograph.apps.collect._receiver import GRPC_PORT, HTTP_PORT
+lazy from heliograph.apps.collect._started_program.sitecustomize import INSTALL_HINT
+lazy from heliograph.apps.collect._terminal_text import (
+    METRIC_COLUMNS,
+    Line,
+    metric_lines,
+    sanitize_for_terminal,
+)
+lazy from heliograph.apps.collect.errors import BusyError
+lazy from heliograph.metrics.errors import DirectoryError
+lazy from heliograph.web._panels.application_packages import register_command
 
 BatchQueue: TypeAlias = "queue.SimpleQueue[Batch | None]"
 """Batches to print. None stops the command.
@@ -80,8 +89,6 @@ Examples:
 
 def _validate_origins(ctx: click.Context, option: click.Parameter, value: Any) -> Any:
     if value:
-        from heliograph.apps.collect._http_server import Origins
-
         try:
             Origins(value)
         except ValueError as error:
@@ -241,8 +248,6 @@ class _Shutdown:
 def _addresses(
     ctx: click.Context, http: str | None, grpc: str | None, *, free: bool
 ) -> tuple[Address | None, Address | None]:
-    from heliograph.apps.collect._receiver import GRPC_PORT, HTTP_PORT
-
     # A child command gets the port from its environment, so any free port will do.
     any_port = "127.0.0.1:0" if free else None
     http_address = _parse_address(
@@ -271,8 +276,6 @@ def _parse_address(ctx: click.Context, option: str, text: str, port: int) -> Add
 
 
 def _enqueuer(batches: BatchQueue, max_size: int = _MAX_QUEUED_BATCHES) -> Callable[[Batch], None]:
-    from heliograph.apps.collect.errors import BusyError
-
     def put(batch: Batch) -> None:
         if batches.qsize() >= max_size:
             raise BusyError
@@ -290,8 +293,6 @@ class _NoDataDiagnosis:
 
     def print_reasons(self, delay_s: float = _DIAGNOSIS_DELAY_S) -> bool:
         """Print the reasons and return True if a request was handled at least `delay_s` ago."""
-        from heliograph.apps.collect._started_program.sitecustomize import INSTALL_HINT
-
         reason_files = [*self._reasons.iterdir()]
         if not any(time.time() - file.stat().st_mtime >= delay_s for file in reason_files):
             return False
@@ -305,8 +306,6 @@ class _CollectSession:
     """Counts and prints the data received during one run."""
 
     def __init__(self, output: Output, receiver: Receiver, reasons: Path) -> None:
-        from heliograph.apps.collect._printed_views import Viewer
-
         self._output = output
         self._receiver = receiver
         self._viewer = Viewer()
@@ -409,8 +408,6 @@ class _CollectSession:
         return silent
 
     def warn_of_unmasked_values(self) -> None:
-        from heliograph.apps.collect._terminal_text import sanitize_for_terminal
-
         if names := ", ".join(map(sanitize_for_terminal, sorted(self._viewer.unmasked))):
             self._output.note(
                 "Warning: values that look secret arrived unmasked, and would reach a real "
@@ -422,8 +419,6 @@ class _CollectSession:
         self._counts["points"] += sum(len(metric.points) for metric in batch.metrics)
         self._counts["logs"] += len(batch.logs)
         if self._output.json:
-            from heliograph.apps.collect._printed_views import json_objects
-
             for item in json_objects(batch, self._viewer.unmasked):
                 self._print_object(item.pop("kind"), item)
         else:
@@ -434,13 +429,6 @@ class _CollectSession:
         self._output.line(json.dumps(payload, ensure_ascii=False, allow_nan=False))
 
     def _show(self, views: Iterable[View]) -> None:
-        from heliograph.apps.collect._printed_views import LineBlock
-        from heliograph.apps.collect._terminal_text import (
-            METRIC_COLUMNS,
-            metric_lines,
-            sanitize_for_terminal,
-        )
-
         for view in views:
             if isinstance(view, LineBlock):
                 self._lines(view.lines)
@@ -464,10 +452,7 @@ def _live_page(
     if listen is None:
         yield put
         return
-    from heliograph.apps.collect._page import ReceivedPage
     from heliograph.apps.collect._receiver import Address
-    from heliograph.metrics.errors import DirectoryError
-    from heliograph.web._panels.application_packages import register_command
 
     register_command(command)
     with ExitStack() as opened:

@@ -4,15 +4,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 import click
 from click.shell_completion import CompletionItem, get_completion_class
 
 from heliograph._cli.output import Output, json_option
-
-if TYPE_CHECKING:
-    from heliograph.catalog._catalog import Catalog
+lazy from heliograph.catalog._catalog import Catalog
+lazy from heliograph.catalog._find import catalogs, installed
 
 _EPILOG = """\b
 Examples:
@@ -46,8 +44,6 @@ def complete_catalog(
     _ctx: click.Context, _parameter: click.Parameter, incomplete: str
 ) -> list[CompletionItem]:
     """Complete the names of installed catalogs and files."""
-    from heliograph.catalog._find import installed
-
     names = _with_prefix(installed(), incomplete)
     # click's Bash script discards the items before a file item, and lists files if no name follows.
     return [CompletionItem(incomplete, type="file"), *map(CompletionItem, names)]
@@ -69,8 +65,6 @@ def complete_event(
 
 
 def _load_catalogs(names: Iterable[str]) -> Catalog | None:
-    from heliograph.catalog._find import catalogs
-
     try:
         return catalogs(tuple(names))
     except ImportError, OSError, ValueError:

@@ -9,18 +9,22 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from importlib import import_module
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
+lazy from rich.console import Console
+lazy from rich.live import Live
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option
 from heliograph._cli.seconds import Seconds
 from heliograph.apps._process_signals import HANG_UP
-
-if TYPE_CHECKING:
-    from heliograph.apps._demo import Demo
-    from heliograph.apps.collect._receiver import Address
+lazy from heliograph.apps._demo import Demo, checks
+lazy from heliograph.apps._demo.checks import summarize_checks
+lazy from heliograph.apps._demo.terminal import render_live_view, result_label, seen_events, summary
+lazy from heliograph.apps.collect._receiver import Address
+lazy from heliograph.otel import ConfigurationError
+lazy from heliograph.otel._settings.configuration import Options, resolve_settings
 
 _MIN_DURATION_S: Final = 5.0
 _DEFAULT_WEB_PORT: Final = 8470
@@ -104,9 +108,6 @@ def demo(
 
 def _validate_endpoint(text: str | None) -> str | None:
     if text is not None:
-        from heliograph.otel import ConfigurationError
-        from heliograph.otel._settings.configuration import Options, resolve_settings
-
         try:
             resolve_settings(Options(endpoint=text), {})
         except ConfigurationError as error:
@@ -117,8 +118,6 @@ def _validate_endpoint(text: str | None) -> str | None:
 def _parse_address(text: str | None) -> Address | None:
     if text is None:
         return None
-    from heliograph.apps.collect._receiver import Address
-
     try:
         return Address.parse(text, _DEFAULT_WEB_PORT)
     except ValueError as error:
@@ -139,7 +138,6 @@ def _run_demo(
 
     The demo is appended to `demos` as soon as it starts, so it can be reported after an interrupt.
     """
-    from heliograph.apps._demo import Demo
 
     def on_frame(running: Demo) -> None:
         if not demos:
@@ -162,11 +160,6 @@ def _run_live(
     demos: list[Demo],
     told: Callable[[str], object],
 ) -> None:
-    from rich.console import Console
-    from rich.live import Live
-
-    from heliograph.apps._demo.terminal import render_live_view
-
     console = Console(highlight=False, emoji=False)
     with Live(console=console, screen=True, auto_refresh=False) as live:
         _run_demo(
@@ -204,10 +197,6 @@ def _report_checks(
     finished: Demo, output: Output, *, events: bool, interrupted: bool = False
 ) -> bool:
     """Report the checks; return whether all passed."""
-    from heliograph.apps._demo import checks
-    from heliograph.apps._demo.checks import summarize_checks
-    from heliograph.apps._demo.terminal import result_label, seen_events, summary
-
     results = checks(finished.scene)
     passed = all(check.passed is not False for check in results)
     if output.json:

@@ -6,16 +6,14 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option, plural
 from heliograph._cli.seconds import Seconds
-
-if TYPE_CHECKING:
-    from heliograph.apps.doctor import Finding
+lazy from heliograph.apps.doctor import Finding, examine
 
 _MARKS: Final = {"ok": "ok", "absent": "-", "failed": "FAILED"}
 _UNCHECKED_MARK: Final = "?"
@@ -46,8 +44,6 @@ def doctor(ctx: click.Context, file: str | None, timeout: float, output: Output)
     address. A check that couldn't be completed is marked with "?". Exits with 1 if a check fails
     and with 4 if FILE does not exist. A missing extra is not a failure.
     """
-    from heliograph.apps.doctor import examine
-
     findings = list(examine(file, timeout=timeout))
     failed = sum(finding.status == "failed" for finding in findings)
     if output.json:

@@ -12,7 +12,7 @@ from functools import partial
 from getpass import getuser
 from itertools import product
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -24,9 +24,16 @@ from heliograph._cli.modbus.target import check_unit, search_timeout, transport_
 from heliograph._cli.new_files import NewFile
 from heliograph._cli.output import JSON_VERSION, Output, json_option, plural
 from heliograph._util.environment_variables import warn_misnamed_variables
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway import Gateway, GatewayConfig
+lazy from heliograph._cli.modbus.values import assignments
+lazy from heliograph.apps.gateway import DEFAULT, Gateway, GatewayConfig, check_export, load
+lazy from heliograph.apps.gateway._command_socket import AlreadyRunningError, command, command_path
+lazy from heliograph.apps.gateway._config.new_file import entries, new_file
+lazy from heliograph.apps.gateway._config_warnings import warnings
+lazy from heliograph.apps.gateway._export_settings import is_exported
+lazy from heliograph.apps.gateway._runtime import run_process
+lazy from heliograph.catalog import ConfigError
+lazy from heliograph.modboss._schemas.value_parsing import parse_value
+lazy from heliograph.partisan import PartisanError
 
 _WRITE_TIMEOUT_S: Final = 60.0
 """How long to wait for the result of a write, which may need several attempts."""
@@ -78,9 +85,6 @@ def gateway(
     or Ctrl-C stops the gateway. `heliograph gateway init` generates such a file, and
     `heliograph gateway write` writes to a device through the running gateway.
     """
-    from heliograph.apps.gateway import DEFAULT, load
-    from heliograph.apps.gateway._export_settings import is_exported
-
     if print_default:
         if output.json:
             output.document({"file": DEFAULT})
@@ -97,10 +101,6 @@ def gateway(
     if check:
         _validate_config(config, output)
         return
-    from heliograph.apps.gateway._command_socket import AlreadyRunningError
-    from heliograph.apps.gateway._runtime import run_process
-    from heliograph.partisan import PartisanError
-
     log_to(output, "gateway")
     try:
         run_process(config, filter_log=not output.json, on_exit=partial(_print_summary, output))
@@ -168,9 +168,6 @@ def init(
     if not add and Path(file).exists():
         fix = "use --add to add devices to it, or --file to choose another name"
         raise click.UsageError(f"{file} already exists; {fix}", ctx)
-    from heliograph.apps.gateway import load
-    from heliograph.apps.gateway._config.new_file import entries, new_file
-
     existing = load(file).devices if add else {}
     if not unit_ids:
         output.note("Looking for devices; scanning a serial line may take a minute")
@@ -224,10 +221,6 @@ def write(
     The write must be allowed by `writes` in FILE. The gateway's socket is next to FILE or, for a
     service, in its state directory, such as /var/lib/heliograph/gateway.socket.
     """
-    from heliograph._cli.modbus.values import assignments
-    from heliograph.apps.gateway._command_socket import command, command_path
-    from heliograph.modboss._schemas.value_parsing import parse_value
-
     pairs = assignments(values, addresses=False)
     path = command_path(Path(file)) if socket is None else Path(socket)
     message = {
@@ -275,10 +268,6 @@ def _user_name() -> str:
 
 
 def _validate_config(config: GatewayConfig, output: Output) -> None:
-    from heliograph.apps.gateway import check_export
-    from heliograph.apps.gateway._config_warnings import warnings
-    from heliograph.catalog import ConfigError
-
     check_export(config)
     if config.handlers is not None and config.handlers.lacking:
         # A gateway would start without these handlers and log them, but --check must fail.

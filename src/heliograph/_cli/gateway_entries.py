@@ -6,23 +6,19 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+
+lazy import click
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._util.files.reading_and_writing import decoded, write_bytes
-
-if TYPE_CHECKING:
-    import click
-
-    from heliograph._cli.output import Output
+lazy from heliograph._cli.output import Output
+lazy from heliograph.apps.gateway._config.added_devices import with_devices
 
 
 def add_devices(
     ctx: click.Context, file: str, devices: Mapping[str, Sequence[str]], output: Output
 ) -> None:
     """Add device entries to a gateway file. If that fails, print them and exit."""
-    from heliograph.apps.gateway._config.added_devices import with_devices
-
     raw = Path(file).read_bytes()
     try:
         text = with_devices(decoded(raw), devices)

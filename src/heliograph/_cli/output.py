@@ -16,15 +16,15 @@ import sys
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import Any, Final, NoReturn
 
 import click
+lazy from rich.box import SIMPLE_HEAD
+lazy from rich.console import Console, RenderableType
+lazy from rich.table import Table
+lazy from rich.text import Text
 
 from heliograph._cli.exit_codes import ExitCode
-
-if TYPE_CHECKING:
-    from rich.console import Console, RenderableType
-
 
 JSON_VERSION: Final = 2
 """The version in every JSON document. It is incremented when a key is removed or changed."""
@@ -149,10 +149,6 @@ class Output:
                     )
                 )
             return
-        from rich.box import SIMPLE_HEAD
-        from rich.table import Table
-        from rich.text import Text
-
         table = Table(box=SIMPLE_HEAD, pad_edge=False)
         for number, column in enumerate(columns):
             table.add_column(
@@ -170,8 +166,6 @@ class Output:
 
         Wrapping is left to the terminal, so that text can be copied without line breaks.
         """
-        from rich.text import Text
-
         console = self._console()
         for renderable in renderables:
             if isinstance(renderable, Text):
@@ -179,8 +173,6 @@ class Output:
             console.print(renderable, soft_wrap=isinstance(renderable, Text))
 
     def _console(self) -> Console:
-        from rich.console import Console
-
         class RaisingConsole(Console):
             def on_broken_pipe(self) -> None:
                 raise BrokenPipeError  # rich would exit with 1

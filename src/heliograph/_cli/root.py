@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import sys
 from typing import Any, Final
+lazy from importlib.metadata import version
 
 import click
 
@@ -94,8 +95,6 @@ class RootGroup(LazyGroup):
 
 def _print_version(ctx: click.Context, _parameter: click.Parameter, wanted: bool) -> None:
     if wanted and not ctx.resilient_parsing:
-        from importlib.metadata import version
-
         click.echo(f"heliograph {version('heliograph')}")
         ctx.exit()
 

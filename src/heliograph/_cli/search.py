@@ -8,16 +8,18 @@ import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple
+from typing import Any, Final, Literal, NamedTuple
 
 import click
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option
 from heliograph._util.formatting import format_duration
-
-if TYPE_CHECKING:
-    from heliograph.web._history import History
+lazy from heliograph.web._history import History
+lazy from heliograph.web._history.database import FILE_NAME
+lazy from heliograph.web._history.search import skip_remaining_logs
+lazy from heliograph.web._page.settings import find_data_directories
+lazy from heliograph.web._panels.stack_traces import without_folded_frames
 
 _EPILOG: Final = """\b
 Examples:
@@ -117,10 +119,6 @@ def _print_results(output: Output, results: Sequence[_Result]) -> None:
 
 
 def _histories(ctx: click.Context, output: Output, directory: Path | None) -> list[History]:
-    from heliograph.web._history import History
-    from heliograph.web._history.database import FILE_NAME
-    from heliograph.web._page.settings import find_data_directories
-
     if directory is None:
         candidates = find_data_directories(Path.cwd())
     else:
@@ -142,8 +140,6 @@ def _search_history(
     history: History, text: str, matches: _Matches, *, failed: bool, limit: int
 ) -> None:
     """Add the newest matches in one history to `matches`, until there are `limit` requests."""
-    from heliograph.web._history.search import skip_remaining_logs
-
     seen: set[str] = set()
     log_count = 0
     cursor: str | None = ""
@@ -231,8 +227,6 @@ def _describe_exception(record: Mapping[str, Any]) -> str:
 
 
 def _format_stack_trace(text: str) -> Iterator[str]:
-    from heliograph.web._panels.stack_traces import without_folded_frames
-
     return (f"    {line}" for line in without_folded_frames(text).splitlines())
 
 

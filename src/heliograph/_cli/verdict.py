@@ -10,23 +10,42 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from shutil import get_terminal_size
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
+lazy from rich.text import Text
 
 from heliograph._cli.completion import complete_catalog
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.new_files import NewFile
 from heliograph._cli.output import JSON_VERSION, Output
 from heliograph.apps._process_signals import stop_on_signals
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect import Batch, Receiver
-    from heliograph.apps.collect._conformance.command import Command
-    from heliograph.apps.collect._conformance.expected import Expectations
-    from heliograph.apps.collect._conformance.report import Outcome
-    from heliograph.apps.collect._conformance.validator import Validator
-    from heliograph.apps.collect._terminal_text import Line
+lazy from heliograph._util.files.problems import listing
+lazy from heliograph.apps.collect import Batch, Receiver
+lazy from heliograph.apps.collect._conformance.command import (
+    DATA,
+    Command,
+    Run,
+    environment,
+    suppressing_variables,
+    with_auto_instrumentation,
+)
+lazy from heliograph.apps.collect._conformance.expected import Expectations, of_documents
+lazy from heliograph.apps.collect._conformance.findings import read_baseline, write_baseline
+lazy from heliograph.apps.collect._conformance.report import (
+    Outcome,
+    conclude,
+    junit,
+    lines,
+    outcome_to_json,
+)
+lazy from heliograph.apps.collect._conformance.validator import Validator
+lazy from heliograph.apps.collect._conformance.weaver_registry import is_registry, read_registry
+lazy from heliograph.apps.collect._terminal_text import Line, wrap_line
+lazy from heliograph.catalog import Catalog
+lazy from heliograph.catalog._discovery.registry import OtherLibraries
+lazy from heliograph.catalog._find import load_documents
+lazy from heliograph.catalog._patterns import compile_pattern, suggest
 
 _OPTIONS: Final = (
     click.option(
@@ -97,9 +116,6 @@ def run_validation(
     until_idle: float | None,
 ) -> None:
     """Receive and validate telemetry, print the report, and exit with the result's code."""
-    from heliograph.apps.collect._conformance.command import DATA, Run
-    from heliograph.apps.collect._conformance.report import conclude
-
     settings = _Settings(**options)
     validator = _create_validator(ctx, settings)
     baseline = _read_baseline(ctx, settings.baseline)
@@ -141,9 +157,6 @@ def run_validation(
 
 
 def _create_validator(ctx: click.Context, settings: _Settings) -> Validator:
-    from heliograph.apps.collect._conformance.validator import Validator
-    from heliograph.catalog._discovery.registry import OtherLibraries
-
     expected = _expectations(settings.catalogs)
     _check_patterns(ctx, settings.only, [signal.name for signal in expected])
     catalog_names = {name for name, _version in (signal.scope for signal in expected)}
@@ -152,11 +165,6 @@ def _create_validator(ctx: click.Context, settings: _Settings) -> Validator:
 
 
 def _expectations(catalogs: Sequence[str]) -> Expectations:
-    from heliograph.apps.collect._conformance.expected import of_documents
-    from heliograph.apps.collect._conformance.weaver_registry import is_registry, read_registry
-    from heliograph.catalog import Catalog
-    from heliograph.catalog._find import load_documents
-
     registries = [location for location in catalogs if is_registry(location)]
     catalog_paths = [location for location in catalogs if location not in registries]
     expected = of_documents(
@@ -169,8 +177,6 @@ def _expectations(catalogs: Sequence[str]) -> Expectations:
 
 def _check_patterns(ctx: click.Context, patterns: Iterable[str], names: Collection[str]) -> None:
     """Reject a pattern that matches nothing, because the run would validate nothing."""
-    from heliograph.catalog._patterns import compile_pattern, suggest
-
     for pattern in patterns:
         matches = compile_pattern(pattern).fullmatch
         if not any(matches(f"{name}.") for name in names):
@@ -180,8 +186,6 @@ def _check_patterns(ctx: click.Context, patterns: Iterable[str], names: Collecti
 
 def _read_baseline(ctx: click.Context, path: Path | None) -> Collection[str] | None:
     """Return the baseline of known findings, or None if its file has yet to be created."""
-    from heliograph.apps.collect._conformance.findings import read_baseline
-
     if path is None:
         return ()
     try:
@@ -214,13 +218,6 @@ def start(
 
     If `reasons` is set, Python web services are auto-instrumented; see `with_auto_instrumentation`.
     """
-    from heliograph.apps.collect._conformance.command import (
-        Command,
-        environment,
-        suppressing_variables,
-        with_auto_instrumentation,
-    )
-
     address = receiver.http or receiver.grpc
     assert address is not None, "the receiver listens for HTTP or gRPC"
     variables = environment(os.environ, address, grpc=receiver.http is None)
@@ -238,8 +235,6 @@ def start(
 
 
 def _report(output: Output, outcome: Outcome, junit_path: Path | None) -> None:
-    from heliograph.apps.collect._conformance.report import junit, lines, outcome_to_json
-
     if output.json:
         _print_object(output, "verdict", outcome_to_json(outcome))
     else:
@@ -249,8 +244,6 @@ def _report(output: Output, outcome: Outcome, junit_path: Path | None) -> None:
 
 
 def _create_baseline(output: Output, outcome: Outcome, path: Path) -> None:
-    from heliograph.apps.collect._conformance.findings import write_baseline
-
     if outcome.is_complete:
         write_baseline(path, outcome.findings)
         output.note(f"Wrote {path}: from now on only other findings fail.")
@@ -259,8 +252,6 @@ def _create_baseline(output: Output, outcome: Outcome, path: Path) -> None:
 
 
 def _report_stale_lines(output: Output, outcome: Outcome, path: Path) -> None:
-    from heliograph._util.files.problems import listing
-
     if count := len(outcome.stale_baseline):
         lines_are = "1 line is" if count == 1 else f"{count} lines are"
         output.note(f"{lines_are} no longer needed in {path}: {listing(outcome.stale_baseline, 3)}")
@@ -282,10 +273,6 @@ def print_lines(output: Output, lines: Iterable[Line]) -> None:
         for line in lines:
             output.line("".join(text for text, _ in line).rstrip())
         return
-    from rich.text import Text
-
-    from heliograph.apps.collect._terminal_text import wrap_line
-
     width = get_terminal_size().columns
     wrapped = (part for line in lines for part in wrap_line(line, width))
     output.show(*(Text.assemble(*part) for part in wrapped))

@@ -11,6 +11,7 @@ import os
 from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final, NamedTuple
+lazy from difflib import get_close_matches
 
 from heliograph._util import former_names
 
@@ -70,8 +71,6 @@ def _find_similar(name: str) -> str | None:
     suffix = name.removeprefix(_PREFIX).upper()
     if not _FOREIGN_WORDS.isdisjoint(suffix.split("_")):
         return None
-    from difflib import get_close_matches  # slow to import
-
     suffixes = [known.removeprefix(_PREFIX) for known in KNOWN_VARIABLES]
     matches = get_close_matches(suffix, suffixes, n=1, cutoff=_MIN_SIMILARITY)
     return _PREFIX + matches[0] if matches else None

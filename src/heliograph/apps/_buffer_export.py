@@ -9,9 +9,10 @@ import os
 import time
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from opentelemetry.proto.logs.v1.logs_pb2 import SeverityNumber
+lazy from google.protobuf import json_format
 
 from heliograph import Telemetry
 from heliograph._util.environment_variables import find_misnamed_variables
@@ -23,9 +24,7 @@ from heliograph.otel._delivery.otlp_messages import REQUESTS
 from heliograph.otel._settings.configuration import Options, resolve_settings
 from heliograph.store import DiskBuffer
 from heliograph.store._settings import Signal
-
-if TYPE_CHECKING:
-    from heliograph.otel import Bridge, FlushResult, Health
+lazy from heliograph.otel import Bridge, FlushResult, Health
 
 _PROGRESS_INTERVAL_S: Final = 2.0
 # How long to wait for a throttling collector to make progress, in addition to its Retry-After.
@@ -121,8 +120,6 @@ _SERVICE_KEYS: Final = frozenset({"service.name", "service.instance.id"})
 
 def json_line(signal: Signal, request: bytes) -> str:
     """Convert an export request to one line of OTLP JSON, as in OpenTelemetry's file exporter."""
-    from google.protobuf import json_format  # only `heliograph buffer` needs it
-
     document = json_format.MessageToDict(
         REQUESTS[signal].FromString(request), use_integers_for_enums=True
     )

@@ -11,10 +11,8 @@ import signal
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
-
-if TYPE_CHECKING:
-    import asyncio
+from typing import Any, Final
+lazy import asyncio
 
 if sys.platform == "win32":
     HANG_UP: Final = signal.SIGBREAK  # Ctrl-Break

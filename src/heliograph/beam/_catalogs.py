@@ -12,7 +12,7 @@ import logging
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from heliograph._util.files.problems import FileProblem, did_you_mean
 from heliograph._util.flags import parse_flag_argument
@@ -22,9 +22,7 @@ from heliograph.catalog._find import builtin_folder, installed, is_path
 from heliograph.catalog._model import Document, EventSpec
 from heliograph.catalog._patterns import compile_pattern
 from heliograph.catalog.errors import PatternError, UnknownCatalogError
-
-if TYPE_CHECKING:
-    from heliograph.beam._connection_interface import BeamConnection
+lazy from heliograph.beam._connection_interface import BeamConnection
 
 __all__ = ["APPLICATIONS", "Catalogs", "load", "read", "running", "select"]
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 
@@ -13,9 +13,7 @@ from heliograph import Telemetry
 from heliograph.beam._node import Node, open_node
 from heliograph.beam.errors import BeamError, RemoteCallError, UnreachableError
 from heliograph.erlang import Atom, Term
-
-if TYPE_CHECKING:
-    from heliograph.beam._connection_interface import RelayCallback
+lazy from heliograph.beam._connection_interface import RelayCallback
 
 __all__ = ["through"]
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Collection
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import anyio
 
@@ -17,9 +17,7 @@ from heliograph.beam._event_names import dotted_name
 from heliograph.beam.errors import RemoteCallError
 from heliograph.catalog import Catalog
 from heliograph.erlang import Term
-
-if TYPE_CHECKING:
-    from heliograph.beam._connection_interface import BeamConnection
+lazy from heliograph.beam._connection_interface import BeamConnection
 
 _log: Final = logging.getLogger("heliograph.beam")
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from math import ceil, floor, log2
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, cast
+from typing import Any, Final, NamedTuple, cast
 
 from heliograph.beam._values import ABSENT, matching_terms, unknown_exception
 from heliograph.erlang import Atom, Term
@@ -19,9 +19,7 @@ from heliograph.metrics import Aggregate, Definition
 from heliograph.metrics._aggregators import _Histogram
 from heliograph.metrics._exponential_buckets import ExponentialBuckets
 from heliograph.metrics._series.remote_counts import Feed
-
-if TYPE_CHECKING:
-    from heliograph.beam._event_plan import Extractor, Field, Plan, Route, TapInstruction
+lazy from heliograph.beam._event_plan import Extractor, Field, Plan, Route, TapInstruction
 
 # For use as a tag, a result is reduced to its outcome and an exception to its class.
 _TAG_EXTRACTION_KINDS: Final = {"raw": "result", "reason": "class"}

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 
@@ -18,11 +18,9 @@ from heliograph._core.spans import now
 from heliograph.beam.errors import RemoteCallError, UnreachableError
 from heliograph.erlang import Atom, Term
 from heliograph.erlang._encode import encode_lossless
-
-if TYPE_CHECKING:
-    from heliograph.beam._connection_interface import BeamConnection
-    from heliograph.beam._export_progress import Progress
-    from heliograph.beam._metric_groups import Group, Groups
+lazy from heliograph.beam._connection_interface import BeamConnection
+lazy from heliograph.beam._export_progress import Progress
+lazy from heliograph.beam._metric_groups import Group, Groups
 
 # If the node is killed, everything it has aggregated since the last poll is lost.
 _MIN_POLL_INTERVAL_S: Final = 2.0

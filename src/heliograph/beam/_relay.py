@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
 from time import time_ns
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import anyio
 
@@ -26,12 +26,10 @@ from heliograph.beam.errors import (
 )
 from heliograph.erlang import Atom, Pid, Term
 from heliograph.erlang._text import format_term
-
-if TYPE_CHECKING:
-    from heliograph.beam._connection_interface import BeamConnection
-    from heliograph.beam._event_plan import Plan
-    from heliograph.beam._export_progress import Progress
-    from heliograph.beam._received_events import EventReceiver
+lazy from heliograph.beam._connection_interface import BeamConnection
+lazy from heliograph.beam._event_plan import Plan
+lazy from heliograph.beam._export_progress import Progress
+lazy from heliograph.beam._received_events import EventReceiver
 
 __all__ = ["ExporterRole", "Relay", "describe_start_failure"]
 

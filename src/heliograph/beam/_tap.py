@@ -11,14 +11,11 @@ from __future__ import annotations
 import re
 from functools import cache
 from importlib.resources import files
-from typing import TYPE_CHECKING
 
 from heliograph.beam.errors import ObserveError, RemoteCallError
 from heliograph.erlang import Atom
 from heliograph.erlang._text import format_term
-
-if TYPE_CHECKING:
-    from heliograph.beam._connection_interface import BeamConnection
+lazy from heliograph.beam._connection_interface import BeamConnection
 
 __all__ = ["compiled_tap", "load_tap"]
 

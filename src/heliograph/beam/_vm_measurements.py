@@ -9,16 +9,14 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 
 from heliograph import Telemetry
 from heliograph.beam.errors import RemoteCallError
 from heliograph.erlang import Atom
-
-if TYPE_CHECKING:
-    from heliograph.beam._connection_interface import BeamConnection
+lazy from heliograph.beam._connection_interface import BeamConnection
 
 __all__ = ["POLLED", "poll"]
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import cached_property
 from itertools import islice
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import Any, Final, Self, TypeVar
 
 import heliograph
 from heliograph._argument_checks import (
@@ -19,7 +19,6 @@ from heliograph._argument_checks import (
 )
 from heliograph._core.declared_catalogs import declares
 from heliograph._core.protocols import Handler, OnFailure
-from heliograph._util.deferred_types import defer_import
 from heliograph._util.files.problems import FileProblem, FileProblems
 from heliograph._util.public_classes import set_module
 from heliograph.catalog._conformance import Conformance, Mode, enforce
@@ -34,11 +33,8 @@ from heliograph.catalog._stale_references import (
     warn_about_unsafe_declarations,
 )
 from heliograph.catalog.errors import CatalogError, PatternError, Violation
-
-if TYPE_CHECKING:
-    from heliograph.stream import Stream
-else:
-    defer_import(globals(), "heliograph.stream", "Stream")
+lazy from heliograph.catalog._redaction.redacted_repr import build_repr_redactor
+lazy from heliograph.stream import Stream
 
 _Handler = TypeVar("_Handler", bound=Handler)
 
@@ -245,11 +241,6 @@ class Catalog:
             PatternError: A pattern matches no event.
             ValueError: No pattern was given, or `capacity` is less than 1.
         """
-        from heliograph.catalog._redaction.redacted_repr import (
-            build_repr_redactor,  # only streams need these
-        )
-        from heliograph.stream import Stream
-
         names = self.with_old_names(self.select(*patterns))
         dispatcher = _resolve_dispatcher(telemetry)
         self.govern(dispatcher)

@@ -17,7 +17,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial, reduce
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final
+lazy from zipfile import Path as ZipPath
 
 from heliograph._core.declared_catalogs import imported_catalogs, is_typed, register_imported
 from heliograph._core.policy import ALL_NAMESPACES, Policy, declare_policy, record, set_unreadable
@@ -50,11 +51,9 @@ from heliograph.catalog._model import Document
 from heliograph.catalog._policy import declarations_of, register
 from heliograph.catalog._stale_references import reject_stale_references
 from heliograph.catalog.errors import CatalogError, UnknownCatalogError
+lazy from heliograph.catalog._loading.loader import load_document, load_module_data, load_text
 
-if TYPE_CHECKING:
-    from zipfile import Path as ZipPath
-
-    _Source: TypeAlias = str | os.PathLike[str] | Installed | Embedded
+type _Source = str | os.PathLike[str] | Installed | Embedded
 
 __all__ = [
     "GROUP",
@@ -376,8 +375,6 @@ def _declares_foreign_names(entry: Installed, document: Document) -> bool:
 def _load_source(source: _Source) -> Document:
     if isinstance(source, Installed):
         return _load_registered(source)
-    from heliograph.catalog._loading.loader import load_document, load_module_data
-
     if isinstance(source, dict):
         return load_module_data(source)
     return load_document(source, strict=False)
@@ -398,8 +395,6 @@ def _load_registered(entry: Installed) -> Document:
 def _read_installed_file(path: Path | ZipPath, *, is_built_in: bool) -> Document:
     if is_built_in and isinstance(path, Path) and (cached := read_cached(path)) is not None:
         return cached
-    from heliograph.catalog._loading.loader import load_document, load_text  # slow to import
-
     if isinstance(path, Path):
         return load_document(path, strict=False)
     return load_text(path.read_bytes(), str(path), strict=False)

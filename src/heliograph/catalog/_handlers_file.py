@@ -21,7 +21,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 import heliograph
 from heliograph._argument_checks import (
@@ -31,6 +31,7 @@ from heliograph._argument_checks import (
     config_check,
     is_callable_class,
 )
+from heliograph._core.protocols import Handler, OnFailure
 from heliograph._util.files.problems import (
     FileProblem,
     FileProblems,
@@ -51,9 +52,6 @@ from heliograph._util.public_classes import set_module
 from heliograph.catalog._catalog import Catalog
 from heliograph.catalog._find import is_path, load, with_namespaces
 from heliograph.catalog.errors import CatalogError, ConfigError, PatternError
-
-if TYPE_CHECKING:
-    from heliograph._core.protocols import Handler, OnFailure
 
 _DOTTED: Final = r"[A-Za-z_][A-Za-z0-9_]*(\.[A-Za-z_][A-Za-z0-9_]*)*"
 _PATTERN: Final = Text("a pattern of event names", r"[a-z0-9_.*]+", "shop.order.*")

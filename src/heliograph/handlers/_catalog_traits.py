@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Optional, TypeAlias, Union
+from typing import Any, Final, Literal, NamedTuple, Optional, TypeAlias, Union
 
 from heliograph import EMPTY
 from heliograph._core import declared_catalogs
@@ -16,15 +16,14 @@ from heliograph._core.context import bound
 from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import Policy, record
 from heliograph._core.spans import SPAN_CONTEXT
-from heliograph._util.deferred_types import defer_import
 from heliograph.handlers._undeclared_keys import DeclaredKeys, find_declared_keys
-
-if TYPE_CHECKING:
-    from heliograph.catalog._catalog import Catalog  # noqa: TC004 - deferred below
-    from heliograph.catalog._model import Document, EventSpec, Severity  # noqa: TC004 - likewise
-else:
-    defer_import(globals(), "heliograph.catalog._catalog", "Catalog")
-    defer_import(globals(), "heliograph.catalog._model", "Document")
+lazy from heliograph.catalog._catalog import Catalog
+lazy from heliograph.catalog._find import discover_catalogs, load, with_embedded
+lazy from heliograph.catalog._mapping.exported import REPORTS, class_only, unexported_keys
+lazy from heliograph.catalog._model import Document, EventSpec, Severity
+lazy from heliograph.catalog._policy import register
+lazy from heliograph.catalog._redaction.bound_rules import RuleCache, redact_url_fields
+lazy from heliograph.catalog._redaction.handler_redactor import HandlerRedactor
 
 _Name: TypeAlias = str | os.PathLike[str]
 # Unlike `|`, `Union` keeps the imports deferred.
@@ -105,12 +104,6 @@ class TraitResolver:
     __slots__ = ("_documents", "_exported", "_failure_reports", "_fields", "_rules", "_snapshot")
 
     def __init__(self, catalog: CatalogLike | None = None, *, exported: bool = False) -> None:
-        from heliograph.catalog._find import discover_catalogs
-        from heliograph.catalog._mapping.exported import REPORTS
-        from heliograph.catalog._policy import register
-        from heliograph.catalog._redaction.bound_rules import RuleCache
-        from heliograph.catalog._redaction.handler_redactor import HandlerRedactor
-
         discover_catalogs()
         self._documents: Sequence[Document] = () if catalog is None else _load_documents(catalog)
         register(self._documents)
@@ -122,9 +115,6 @@ class TraitResolver:
 
     def _collect_specs(self) -> tuple[int, Mapping[str, EventSpec]]:
         """Return the number of declared modules, and the events whose severity and units apply."""
-        from heliograph.catalog._find import with_embedded
-        from heliograph.catalog._policy import register
-
         embedded = list(declared_catalogs.declared.values())
         # Like the file that it stands in for, a typed module only affects redaction.
         standalone = [data for data in embedded if not declared_catalogs.is_typed(data)]
@@ -221,8 +211,6 @@ class TraitResolver:
         snapshot = self._current()
         traits = snapshot.traits.get(event) or _lookup(snapshot, event)
         if event in self._failure_reports:
-            from heliograph.catalog._mapping.exported import class_only
-
             if class_only(snapshot.specs, event, metadata):
                 hidden = traits.hidden_metadata | {"stacktrace"}
                 return replace(traits, hidden_metadata=hidden, messages=False)
@@ -260,8 +248,6 @@ def _add_missing(metadata: Mapping[str, Any], fields: Mapping[str, Any]) -> Mapp
 def _redact_urls(
     metadata: Mapping[str, Any], url_fields: Sequence[tuple[str, str]]
 ) -> Mapping[str, Any]:
-    from heliograph.catalog._redaction.bound_rules import redact_url_fields
-
     with suppress(Exception):  # as above
         return redact_url_fields(metadata, url_fields)
     return metadata
@@ -300,8 +286,6 @@ def _infer_traits(event: str) -> Traits:
 
 
 def _build_traits(spec: EventSpec) -> Traits:
-    from heliograph.catalog._mapping.exported import unexported_keys
-
     hidden_measurements, hidden_metadata = unexported_keys(spec)
     units = {
         use.key: use.field.unit or "" for use in spec.measurements if use.key not in _TIMESTAMP_KEYS
@@ -317,9 +301,6 @@ def _build_traits(spec: EventSpec) -> Traits:
 
 
 def _load_documents(catalog: CatalogLike) -> Sequence[Document]:
-    from heliograph.catalog._find import load
-    from heliograph.catalog._model import Document
-
     if isinstance(catalog, (str, os.PathLike)):
         return load(catalog).documents
     if isinstance(catalog, Iterable):

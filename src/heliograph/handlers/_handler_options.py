@@ -7,13 +7,11 @@ import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from inspect import Parameter, signature
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple, TypeVar
 
 from heliograph._argument_checks import config_check
 from heliograph._util.files.problems import did_you_mean
-
-if TYPE_CHECKING:
-    from heliograph._core.protocols import Handler
+lazy from heliograph._core.protocols import Handler
 
 _H = TypeVar("_H", bound="Handler")
 

@@ -8,6 +8,7 @@ from collections.abc import MutableMapping
 from typing import Any
 
 from heliograph._core.context import bound
+lazy from heliograph.catalog._redaction.bound_rules import shared_rules
 
 
 def trace_ids() -> dict[str, str]:
@@ -33,8 +34,6 @@ def add_context(
     """
     fields = bound()
     if fields:
-        from heliograph.catalog._redaction.bound_rules import shared_rules  # slow to import
-
         fields = shared_rules.current().masked(fields)
     for name, value in {**fields, **trace_ids()}.items():
         event_dict.setdefault(name, value)

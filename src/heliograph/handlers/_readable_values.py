@@ -10,6 +10,7 @@ from heliograph import Error, Ok
 from heliograph._plain import Plain, rendered
 from heliograph._util.formatting import format_duration
 from heliograph.handlers._catalog_traits import Traits
+lazy from heliograph.catalog._units import symbol
 
 # A measurement declared with the unit "{value}" takes its unit from this metadata key.
 _UNIT_KEY: Final = "unit"
@@ -46,8 +47,6 @@ def _format_measurement(
     text = rendered(value)
     if unit in {None, "ns"} or not isinstance(value, int | float) or isinstance(value, bool):
         return text
-    from heliograph.catalog._units import symbol  # cheap, because a unit implies a catalog
-
     unit_symbol = symbol(unit)
     if not unit_symbol:
         return text

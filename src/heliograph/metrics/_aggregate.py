@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Hashable, Iterable, Iterator, M
 from dataclasses import replace
 from functools import partial
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self, TypeAlias
+from typing import Any, Final, NamedTuple, Self, TypeAlias
 
 import heliograph
 from heliograph._argument_checks import (
@@ -24,7 +24,6 @@ from heliograph._core import spans
 from heliograph._core.context import with_bound
 from heliograph._core.handlers import METRICS_ID_PREFIX, Specialize
 from heliograph._core.protocols import Handler
-from heliograph._util.deferred_types import defer_import
 from heliograph._util.forks.locks import hold_during_fork
 from heliograph._util.public_classes import set_module
 from heliograph.catalog._mapping.exported import OtelInstrument
@@ -52,13 +51,8 @@ from heliograph.metrics._series.values_without_events import Record as Recorder
 from heliograph.metrics._series.values_without_events import recorder
 from heliograph.metrics._unrecorded import unrecorded
 from heliograph.metrics.errors import DefinitionError
-
-if TYPE_CHECKING:
-    from heliograph.metrics._shared.export_stream import ExportStream
-    from heliograph.metrics._shared.workers import Workers
-else:
-    defer_import(globals(), "heliograph.metrics._shared.workers", "Workers")
-    defer_import(globals(), "heliograph.metrics._shared.export_stream", "ExportStream")
+lazy from heliograph.metrics._shared.export_stream import ExportStream
+lazy from heliograph.metrics._shared.workers import Workers
 
 Temporalities: TypeAlias = "Temporality | Mapping[OtelInstrument, Temporality]"
 

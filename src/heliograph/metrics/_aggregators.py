@@ -24,7 +24,7 @@ from functools import cached_property
 from math import inf, isfinite, nan
 from operator import itemgetter
 from sys import float_info
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from heliograph._core import spans
 from heliograph._plain import number_of, unwrapped
@@ -48,14 +48,13 @@ from heliograph.metrics._points import (
 
 Number: TypeAlias = int | float
 
-if TYPE_CHECKING:
-    Observation: TypeAlias = tuple[Number, int, tuple[int, int], Any]
-    """A value, its timestamp, the trace and span IDs, and the key of its series."""
-    Name: TypeAlias = Callable[[str, object], str]
-    """Registers an object for generated code, and returns a variable name with the given prefix."""
-    Hoist: TypeAlias = Callable[[str], str]
-    """Returns an equivalent expression, which may have been evaluated before the row's lookup."""
-    Cells: TypeAlias = memoryview[float]
+type Observation = tuple[Number, int, tuple[int, int], Any]
+"""A value, its timestamp, the trace and span IDs, and the key of its series."""
+type Name = Callable[[str, object], str]
+"""Registers an object for generated code, and returns a variable name with the given prefix."""
+type Hoist = Callable[[str], str]
+"""Returns an equivalent expression, which may have been evaluated before the row's lookup."""
+type Cells = memoryview[float]
 
 # Reasons for skipping an observation.
 MISSING: Final = "missing"

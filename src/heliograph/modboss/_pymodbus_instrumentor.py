@@ -19,6 +19,9 @@ from heliograph import EMPTY, Error, Ok
 from heliograph._util.import_hooks import ImportHook
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.client_interface import FUNCTIONS, OBJECTS
+lazy from heliograph.modboss._links.pymodbus_compat import fault_of, server_of
+lazy from heliograph.modboss._links.request_reporter import emit_failure
+lazy from heliograph.modboss.events import SERVE
 
 SCHEMA: Final = "pymodbus"
 """The schema name in the events, since direct pymodbus requests have no schema."""
@@ -125,7 +128,6 @@ def _wrap_request_handler(handle: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a server's request handler to emit a span for each request."""
     from heliograph.modboss._engine.attempts import has_handlers
     from heliograph.modboss._links.pymodbus_compat import fault_of, server_of
-    from heliograph.modboss.events import SERVE
 
     span: Any = SERVE
 
@@ -206,9 +208,6 @@ def _request_span(span: Any, client: Any, request: Any) -> Iterator[list[Any]]:
 
     Modbus errors that pymodbus raises become the span's result, and are re-raised afterward.
     """
-    from heliograph.modboss._links.pymodbus_compat import fault_of, server_of
-    from heliograph.modboss._links.request_reporter import emit_failure
-
     metadata = {
         "schema": SCHEMA,
         "names": (),

@@ -8,13 +8,12 @@ import os
 import time
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from heliograph import Telemetry, default
 from heliograph._argument_checks import SpanHandle, resolve_span
 from heliograph._core.declared_catalogs import bridges, default_bridges
 from heliograph._core.policy import declare_policy
-from heliograph._util.deferred_types import defer_import
 from heliograph._util.launcher import launcher_providers
 from heliograph._util.public_classes import set_module
 from heliograph.catalog import Catalog
@@ -41,11 +40,7 @@ from heliograph.otel._settings.catalogs import UndeclaredTracker
 from heliograph.otel._settings.configuration import Signal
 from heliograph.otel._settings.queueing import MAX_WAIT_S
 from heliograph.otel._settings.repeated_setup import SetupIdentity
-
-if TYPE_CHECKING:
-    from heliograph.store import Store
-else:
-    defer_import(globals(), "heliograph.store", "Store")
+lazy from heliograph.store import Store
 
 _log: Final = logging.getLogger("heliograph.otel")
 # While the collector keeps accepting data, shutdown may take this multiple of `exit_timeout`. That

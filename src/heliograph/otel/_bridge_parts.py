@@ -8,7 +8,7 @@ import logging
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from heliograph import Telemetry
 from heliograph.catalog import Catalog
@@ -27,10 +27,11 @@ from heliograph.otel._recording.omitted_values import OmittedValues
 from heliograph.otel._settings.catalogs import UndeclaredTracker
 from heliograph.otel._settings.configuration import CommonOptions, Signal
 from heliograph.otel._settings.defined_metrics import DefinedMetrics
-
-if TYPE_CHECKING:
-    from heliograph.otel._auto_instrumentation.global_providers import GlobalProviders
-    from heliograph.otel._auto_instrumentation.providers import LibraryExport
+lazy from heliograph.otel._auto_instrumentation.global_providers import (
+    GlobalProviders,
+    get_global_providers,
+)
+lazy from heliograph.otel._auto_instrumentation.providers import LibraryExport
 
 _log: Final = logging.getLogger("heliograph.otel")
 _bridge_numbers: Final = itertools.count(1)
@@ -248,7 +249,4 @@ class BridgeParts:
 
 def global_providers() -> GlobalProviders:
     """Return the providers to which a bridge connects its export of other libraries."""
-    # Imported lazily, because only auto-instrumentation needs this module.
-    from heliograph.otel._auto_instrumentation.global_providers import get_global_providers
-
     return get_global_providers()

@@ -14,11 +14,11 @@ import logging
 import os
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from heliograph.otel._bridge import Bridge
-    from heliograph.otel._settings.configuration import Options, Settings
+lazy from heliograph.otel._bridge import Bridge
+lazy from heliograph.otel._settings.configuration import Options, Settings
+lazy from heliograph.store._directories import BRIDGE_PREFIX
 
 _log: Final = logging.getLogger("heliograph.otel")
 
@@ -35,8 +35,6 @@ def separate_disk_buffer(
     """
     if settings.disk_buffer is None:
         return settings
-    from heliograph.store._directories import BRIDGE_PREFIX  # imported lazily, since it is optional
-
     root = Path(os.path.realpath(settings.disk_buffer.directory))
     others = [
         bridge

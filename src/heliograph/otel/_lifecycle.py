@@ -56,6 +56,9 @@ from heliograph.otel._settings.resolution import (
 )
 from heliograph.otel._settings.unsupported_variables import warn_unsupported_variable
 from heliograph.otel.errors import ConfigurationError, Fault
+lazy from heliograph.otel._auto_instrumentation.framework_scopes import scope_frameworks
+lazy from heliograph.otel._auto_instrumentation.instrumentations import instrument_installed
+lazy from heliograph.otel._backends.pipeline_backend import PipelineBackend
 
 _log: Final = logging.getLogger("heliograph.otel")
 
@@ -239,9 +242,6 @@ def _apply_pipeline(setup: PipelineSetup, plan: _Plan) -> Bridge:
     if plan.reused is not None:
         bridge = _reuse(plan.reused, options)
     else:
-        # Imported lazily, so that `instrument` doesn't load the pipeline.
-        from heliograph.otel._backends.pipeline_backend import PipelineBackend
-
         backend = PipelineBackend(
             identity.catalog,
             _separate_directories(setup, plan.replaced),
@@ -326,14 +326,9 @@ def _start(
 
 
 def _instrument_libraries(settings: Settings) -> None:
-    # Imported lazily, because only auto-instrumentation needs these modules.
-    from heliograph.otel._auto_instrumentation.framework_scopes import scope_frameworks
-
     if settings.disabled:  # `bind` also serves handlers and logs, which are still active
         scope_frameworks()
         return
-    from heliograph.otel._auto_instrumentation.instrumentations import instrument_installed
-
     if hooks.is_enabled("instrumentations"):
         instrument_installed(transport_spans=settings.transport_spans)
         warn_missing_packages()

@@ -11,12 +11,12 @@ from dataclasses import replace
 from functools import partial, wraps
 from pathlib import Path
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Concatenate, Self, overload
+from typing import Any, Concatenate, Self, overload
 
 import anyio
+lazy from anyio.abc import TaskGroup
 
 from heliograph._util.background import outside_trace
-from heliograph._util.deferred_types import defer_import
 from heliograph._util.flags import parse_flag_argument
 from heliograph._util.public_classes import set_module
 from heliograph.partisan._addresses import check_node_name, parse_address
@@ -74,16 +74,8 @@ from heliograph.partisan.discovery._discoverer import Discoverer
 from heliograph.partisan.discovery._worker_directory import WorkerDirectory
 from heliograph.partisan.errors import NameTakenError, NodeClosedError
 from heliograph.partisan.wire import Atom
-
-if TYPE_CHECKING:
-    from anyio.abc import TaskGroup
-
-    from heliograph.partisan.faults import Faults
-    from heliograph.poller import Poller
-else:
-    defer_import(globals(), "heliograph.partisan.faults", "Faults")
-    defer_import(globals(), "heliograph.poller", "Poller")
-
+lazy from heliograph.partisan.faults import Faults
+lazy from heliograph.poller import Poller
 
 _DEFAULT_LISTEN = "127.0.0.1:0"
 _WORKER_REDIAL_INTERVAL_S = 86_400.0  # rare, because discovery reconnects to the live workers

@@ -34,6 +34,7 @@ from heliograph._util.async_waiting import running, signal
 from heliograph._util.public_classes import set_module
 from heliograph.stream import Snapshot
 from heliograph.testing._event_matching import LISTED_NAMES, Expectation, assertion_matcher, listing
+lazy from heliograph.catalog._find import discover_catalogs
 
 __all__ = ["Captured", "CapturedSpan", "capture"]
 
@@ -443,8 +444,6 @@ def capture(*patterns: NameOrHandle, telemetry: Telemetry | None = None) -> Iter
         EventNameError: A pattern is malformed.
         TypeError: A pattern is neither a string nor a handle.
     """
-    from heliograph.catalog._find import discover_catalogs  # slow to import
-
     captured = Captured(patterns)
     discover_catalogs()
     dispatcher = default() if telemetry is None else telemetry

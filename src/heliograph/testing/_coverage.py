@@ -6,10 +6,10 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-if TYPE_CHECKING:
-    from heliograph.catalog import Document, EventSpec
+from heliograph.catalog import Document
+lazy from heliograph.catalog import EventSpec
 
 
 @dataclass(frozen=True, slots=True)

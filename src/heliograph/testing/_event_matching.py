@@ -21,6 +21,8 @@ from heliograph._argument_checks import (
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.errors import EventNameError
 from heliograph.stream import Snapshot, printable_values
+lazy from heliograph._util.files.problems import did_you_mean
+lazy from heliograph.catalog._patterns import compile_pattern
 
 # About one screen. Values are truncated too, so that a large one doesn't bury the others.
 LISTED_EVENTS: Final = 20
@@ -79,8 +81,6 @@ def _compile_matcher(pattern: str) -> Matcher:
             return event == pattern
 
         return matches
-    from heliograph.catalog._patterns import compile_pattern  # slow to import, and seldom needed
-
     fullmatch = compile_pattern(pattern).fullmatch
     # An f-string would format an enum member by its name instead of its value.
     return lambda event, _metadata=None: fullmatch(event + ".") is not None
@@ -203,7 +203,5 @@ def _format_expected(expected: Any) -> str:
 
 def _suggest(pattern: str, snapshots: Sequence[Snapshot]) -> str:
     """Suggest a captured name that resembles the expected one."""
-    from heliograph._util.files.problems import did_you_mean
-
     near = did_you_mean(pattern, dict.fromkeys(snapshot.event for snapshot in snapshots))
     return f"; {near}" if near else ""

@@ -6,6 +6,7 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, MutableMapping
 from typing import Any, TypeAlias
 from urllib.parse import parse_qsl
+lazy import asyncio
 
 from heliograph._util.async_waiting import running
 from heliograph.web._routes import METRICS_ROUTE, Access, Response, Routes, WebRequest, dispatch
@@ -107,7 +108,6 @@ async def _respond(response: Response, head: bool, receive: _Receive, send: _Sen
 
 async def _stream(stream: AsyncIterator[bytes], receive: _Receive, send: _Send) -> None:
     """Send chunks until the stream ends or the client disconnects. This requires asyncio."""
-    import asyncio  # slow to import, and WSGI applications and `web.serve` don't need it
 
     async def send_chunks() -> None:
         async for chunk in stream:

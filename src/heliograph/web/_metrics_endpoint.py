@@ -24,6 +24,10 @@ from heliograph.metrics._points import MetricPoints
 from heliograph.metrics._prometheus_text import OPENMETRICS, PROMETHEUS, exposition, target_info
 from heliograph.web._client_metrics import has_unserved_client_metrics
 from heliograph.web._routes import Response, WebRequest
+lazy from heliograph.otel._auto_instrumentation.library_points import library_points
+lazy from heliograph.otel._auto_instrumentation.prometheus_metrics import prometheus_client_texts
+lazy from heliograph.otel._auto_instrumentation.providers import observe_libraries
+lazy from heliograph.web._zero_series import zeros_of
 
 _log: Final = LossLogger("heliograph.web")
 _COMPATIBLE_VERSIONS: Final = {
@@ -108,22 +112,14 @@ def _render(request: WebRequest, aggregates: Sequence[Aggregate]) -> Response:
     """Return the metrics in the format and encoding that the request prefers."""
     openmetrics = _prefers_openmetrics(request.headers.get("accept", ""))
     if "heliograph.otel._auto_instrumentation.providers" in sys.modules:
-        from heliograph.otel._auto_instrumentation.providers import observe_libraries
-
         observe_libraries()
     points, zeros = _collect(aggregates)
     if "heliograph.otel._auto_instrumentation.providers" in sys.modules and all(
         aggregate.workers is None for aggregate in aggregates
     ):
-        from heliograph.otel._auto_instrumentation.library_points import (
-            library_points,  # needs the otel extra
-        )
-
         points += library_points()
     client_texts: list[str] = []
     if "heliograph.otel._auto_instrumentation.prometheus_metrics" in sys.modules:
-        from heliograph.otel._auto_instrumentation.prometheus_metrics import prometheus_client_texts
-
         shared = (aggregate.workers for aggregate in aggregates if aggregate.workers is not None)
         workers = next(shared, None)
         process_of = str if workers is None else workers.process_of
@@ -157,8 +153,6 @@ def _collect(aggregates: Sequence[Aggregate]) -> tuple[list[MetricPoints], list[
         scrape = aggregate.scrape()
         points += scrape.metrics
         if aggregate in bridges:
-            from heliograph.web._zero_series import zeros_of  # imported lazily, for a faster start
-
             zeros += zeros_of(bridges[aggregate], aggregate, scrape)
     if len(aggregates) > 1:
         # A shared total has no version labels. With them, its copy would be a second series.

@@ -13,6 +13,8 @@ from enum import Enum, auto
 from typing import Final, NamedTuple, TypeAlias
 from urllib.parse import urlencode
 
+lazy from heliograph.otel._auto_instrumentation.own_pages import exclude_current_request
+
 # Pages may only run scripts from their own origin. `trusted-types 'none'` also makes the browser
 # refuse to parse strings as HTML, so recorded data can't inject markup.
 _CONTENT_SECURITY_POLICY: Final = (
@@ -97,8 +99,6 @@ def restrict(routes: Routes, is_allowed: Callable[[WebRequest], bool], message: 
 def dispatch(routes: Routes, request: WebRequest) -> Response:
     """Dispatch a request to its route and return the response."""
     if "heliograph.otel" in sys.modules:
-        from heliograph.otel._auto_instrumentation.own_pages import exclude_current_request
-
         exclude_current_request()
     name = request.route_name
     if "" not in routes and _is_metrics_mount_point(request):  # a page keeps its own path

@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterator
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from weakref import WeakKeyDictionary
 
 from heliograph._core.declared_catalogs import declared, is_typed
@@ -18,9 +18,7 @@ from heliograph.metrics._aggregate import Aggregate, Scrape
 from heliograph.metrics._definitions import NO_SCOPE, Definition
 from heliograph.metrics._points import MetricPoints
 from heliograph.metrics._zeros import Series, declared_series, defined_series, find_zeros
-
-if TYPE_CHECKING:
-    from heliograph.otel import Bridge
+lazy from heliograph.otel import Bridge
 
 _series_cache: Final[WeakKeyDictionary[Aggregate, dict[Definition, Series]]] = WeakKeyDictionary()
 

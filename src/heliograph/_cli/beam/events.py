@@ -3,16 +3,15 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from heliograph._cli.beam.options import CATALOG, connection_options, node_config, run
 from heliograph._cli.output import Output, json_option
 from heliograph._cli.seconds import Seconds
-
-if TYPE_CHECKING:
-    from heliograph.apps._beam import NodeConfig
+lazy from heliograph.apps._beam import NodeConfig, open_config
+lazy from heliograph.beam._catalogs import APPLICATIONS
 
 __all__ = ["events"]
 
@@ -52,9 +51,6 @@ def events(
 async def _list(
     config: NodeConfig, seconds: float, catalogs: tuple[str, ...], output: Output
 ) -> None:
-    from heliograph.apps._beam import open_config
-    from heliograph.beam._catalogs import APPLICATIONS
-
     async with open_config(config) as node:
         catalog = await node.catalog({*APPLICATIONS.values(), *catalogs})
         seen_events = await node.seen(seconds)

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -15,9 +15,8 @@ from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.logs import log_to
 from heliograph._cli.output import Output, json_option
 from heliograph.apps._process_signals import HANG_UP, SIGNALS
-
-if TYPE_CHECKING:
-    from heliograph.apps._beam import ExportConfig
+lazy from heliograph.apps._beam import DEFAULT, ExportConfig, Exporter, load
+lazy from heliograph.apps._beam.config import find_errors
 
 __all__ = ["export"]
 
@@ -76,9 +75,6 @@ def export(
 
     Survives node and collector restarts. SIGHUP reloads the file.
     """
-    from heliograph.apps._beam import DEFAULT, ExportConfig, load
-    from heliograph.apps._beam.config import find_errors
-
     if print_default:
         output.line(DEFAULT.rstrip("\n"))
         return
@@ -129,8 +125,6 @@ def _warn_about_node_options(ctx: click.Context, output: Output) -> None:
 
 
 async def _session(config: ExportConfig, endpoint: str | None) -> None:
-    from heliograph.apps._beam import Exporter
-
     exporter = Exporter(config, endpoint=endpoint)
     loop = asyncio.get_running_loop()
 

@@ -8,18 +8,22 @@ import json
 import time
 from collections.abc import Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from heliograph._cli.beam.options import CATALOG, connection_options, node_config, run
 from heliograph._cli.output import Output, json_option
 from heliograph._cli.seconds import Seconds
-
-if TYPE_CHECKING:
-    from heliograph.apps._beam import NodeConfig
-    from heliograph.beam import Node
-    from heliograph.catalog import Catalog
+lazy from heliograph._cli.catalog.draft import write_drafts
+lazy from heliograph._core.spans import SPAN_CONTEXT
+lazy from heliograph._tools.drafts.draft import Draft
+lazy from heliograph.apps._beam import NodeConfig, open_config
+lazy from heliograph.beam import Node, ObserveError
+lazy from heliograph.beam._catalogs import APPLICATIONS
+lazy from heliograph.beam._event_names import for_catalog
+lazy from heliograph.catalog import Catalog
+lazy from heliograph.catalog._model import SPAN_EVENTS
 
 _EPILOG: Final = """\b
 Examples:
@@ -68,10 +72,6 @@ def draft(
 async def _draft(
     config: NodeConfig, seconds: float, catalogs: tuple[str, ...], directory: Path, output: Output
 ) -> None:
-    from heliograph._cli.catalog.draft import write_drafts
-    from heliograph.apps._beam import open_config
-    from heliograph.beam._catalogs import APPLICATIONS
-
     async with open_config(config) as node:
         catalog = await node.catalog({*APPLICATIONS.values(), *catalogs})
         sampler = _EventSampler(node, catalog, declared={*catalog.events, *await node.libraries()})
@@ -90,8 +90,6 @@ class _EventSampler:
     """Discovers a node's undeclared events, and drafts catalogs from samples of them."""
 
     def __init__(self, node: Node, catalog: Catalog, declared: set[str]) -> None:
-        from heliograph._tools.drafts.draft import Draft
-
         self._node = node
         self._catalog = catalog
         self._declared = declared
@@ -133,8 +131,6 @@ class _EventSampler:
 
     async def _wait_for_new_events(self, deadline: float) -> set[str]:
         """Return the next undeclared events that are discovered, or none at the deadline."""
-        from heliograph.beam import ObserveError
-
         while (remaining_s := deadline - time.monotonic()) > 0:
             try:
                 new_events = await self.discover(min(remaining_s, _DISCOVERY_WINDOW_S))
@@ -148,8 +144,6 @@ class _EventSampler:
     def _record(
         self, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
     ) -> None:
-        from heliograph._core.spans import SPAN_CONTEXT
-
         related_events = _events_of(event, self._discovered)
         self._sampled.update(related_events)
         is_span = len(related_events) > 1
@@ -162,8 +156,6 @@ class _EventSampler:
 
     def _assign_catalog_names(self, new_events: set[str]) -> None:
         """Assign catalog names to new events whose own names are invalid or already taken."""
-        from heliograph.beam._event_names import for_catalog
-
         assigned_earlier = set(self._catalog_names.values())
         taken = self._discovered | assigned_earlier
         for event in sorted(new_events):
@@ -180,8 +172,6 @@ class _EventSampler:
 
 def _events_of(name: str, names: Iterable[str]) -> list[str]:
     """Return all events of the span that `name` belongs to, or just `name` if there is none."""
-    from heliograph.catalog._model import SPAN_EVENTS
-
     span, _, last = name.rpartition(".")
     if last in SPAN_EVENTS and f"{span}.start" in names:
         return [f"{span}.{suffix}" for suffix in SPAN_EVENTS]

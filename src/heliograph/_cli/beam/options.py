@@ -7,16 +7,15 @@ import asyncio
 from collections.abc import Callable, Coroutine
 from functools import reduce
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph.apps._process_signals import HANG_UP, SIGNALS
-
-if TYPE_CHECKING:
-    from heliograph._cli.output import Output
-    from heliograph.apps._beam import NodeConfig
+lazy from heliograph._cli.output import Output
+lazy from heliograph.apps._beam import NodeConfig
+lazy from heliograph.beam import BeamError, RefusedError, UnreachableError
 
 __all__ = ["CATALOG", "connection_options", "node_config", "run"]
 
@@ -55,8 +54,6 @@ def node_config(node: str, options: dict[str, Any]) -> NodeConfig:
     Raises:
         click.UsageError: The node name is invalid, or the TLS options are incomplete.
     """
-    from heliograph.apps._beam import NodeConfig
-
     name, _, host = node.partition("@")
     if not name or not host or "@" in host:
         raise click.UsageError(f"invalid node name {node!r}: expected NAME@HOST")
@@ -82,7 +79,6 @@ def node_config(node: str, options: dict[str, Any]) -> NodeConfig:
 
 def run(ctx: click.Context, output: Output, main: Coroutine[Any, Any, None]) -> None:
     """Run a coroutine until it returns or a signal cancels it, and report a `BeamError`."""
-    from heliograph.beam import BeamError, RefusedError, UnreachableError
 
     async def session() -> None:
         task = asyncio.ensure_future(main)

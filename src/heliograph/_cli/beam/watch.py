@@ -7,16 +7,16 @@ import asyncio
 import select
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from heliograph._cli.beam.options import CATALOG, connection_options, node_config, run
 from heliograph._cli.output import Output, json_option
-
-if TYPE_CHECKING:
-    from heliograph.apps._beam import NodeConfig
-    from heliograph.beam import Node
+lazy from heliograph.apps._beam import NodeConfig, open_config
+lazy from heliograph.beam import Node, ObserveError
+lazy from heliograph.catalog._patterns import compile_pattern, is_glob
+lazy from heliograph.handlers import Console, JsonLines
 
 __all__ = ["watch"]
 
@@ -75,10 +75,6 @@ def _cancel_when_output_closes(task: asyncio.Task[Any]) -> None:
 async def _watch(
     config: NodeConfig, patterns: tuple[str, ...], catalogs: tuple[str, ...], output: Output
 ) -> None:
-    from heliograph.apps._beam import open_config
-    from heliograph.catalog._patterns import compile_pattern, is_glob
-    from heliograph.handlers import Console, JsonLines
-
     task = asyncio.current_task()
     assert task is not None
     _cancel_when_output_closes(task)
@@ -125,8 +121,6 @@ async def _discover_events(
     node: Node, is_selected: Callable[[str], bool], known: set[str]
 ) -> set[str]:
     """Wait until the node emits selected events that are not in `known`, and return them."""
-    from heliograph.beam import ObserveError
-
     while True:
         try:
             if new_events := {*filter(is_selected, await node.seen(_DISCOVERY_WINDOW_S))} - known:

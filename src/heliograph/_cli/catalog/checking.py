@@ -6,7 +6,7 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import click
 
@@ -15,12 +15,24 @@ from heliograph._cli.catalog.projects import below_option, chosen_projects
 from heliograph._cli.completion import complete_catalog
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option, plural
-
-if TYPE_CHECKING:
-    from heliograph._tools.checks.lint import LintFinding
-    from heliograph._util.files.problems import FileProblem
-    from heliograph.catalog._discovery.project_settings import Project
-    from heliograph.catalog._model import Document
+lazy from heliograph._tools.checks import scan as scanner
+lazy from heliograph._tools.checks.lint import (
+    LEVELS,
+    RULES,
+    LintFinding,
+    check_rule_names,
+    lint,
+    lint_together,
+)
+lazy from heliograph._tools.checks.scan import SCAN_RULES
+lazy from heliograph._tools.generators import json_entries as entries
+lazy from heliograph._util.files.problems import FileProblem
+lazy from heliograph.catalog import _find as find
+lazy from heliograph.catalog._catalog import find_conflicts
+lazy from heliograph.catalog._discovery import project_settings
+lazy from heliograph.catalog._discovery.project_settings import Project
+lazy from heliograph.catalog._model import Document
+lazy from heliograph.catalog.errors import CatalogError
 
 _IGNORE_HINT: Final = "--ignore (or `ignore` in pyproject.toml)"
 
@@ -78,11 +90,6 @@ def check(
     Without a CATALOG, checks the project's catalogs. Multiple catalogs are also checked for
     conflicts. Exits with 3 if a catalog can't be loaded, and with 1 if any finding is an error.
     """
-    from heliograph._tools.checks.lint import RULES, check_rule_names, lint, lint_together
-    from heliograph._tools.checks.scan import SCAN_RULES
-    from heliograph.catalog._catalog import find_conflicts
-    from heliograph.catalog._discovery import project_settings
-
     projects = chosen_projects(ctx, below)
     listed = [entry.catalog for project in projects for entry in project.catalogs]
     catalogs = catalogs or tuple(dict.fromkeys(map(project_settings.shorten, listed)))
@@ -112,8 +119,6 @@ def check(
     except ValueError as error:
         raise click.BadParameter(str(error), ctx, param_hint=_IGNORE_HINT) from error
     if output.json:
-        from heliograph._tools.generators import json_entries as entries
-
         output.document(
             {
                 "catalogs": [entries.catalog(document) for document in documents],
@@ -131,9 +136,6 @@ def check(
 
 def _load_each(names_or_paths: Sequence[str]) -> tuple[list[Document], list[FileProblem]]:
     """Return the valid catalogs and the errors of the invalid ones."""
-    from heliograph.catalog import _find as find
-    from heliograph.catalog.errors import CatalogError
-
     documents: list[Document] = []
     faults: list[FileProblem] = []
     files: set[Path] = set()
@@ -157,8 +159,6 @@ def _exit_code(findings: Iterable[LintFinding], *, strict: bool) -> ExitCode:
 
 
 def _summary(faults: Sequence[FileProblem], findings: Sequence[LintFinding]) -> str:
-    from heliograph._tools.checks.lint import LEVELS
-
     counts = []
     for level in LEVELS:
         count = sum(1 for finding in findings if finding.level == level)
@@ -222,9 +222,6 @@ def scan(
     all of them. With --below, the catalogs of all projects in DIR are used, and SRC defaults to
     DIR. Exits with 1 for unknown events and unreadable files.
     """
-    from heliograph._tools.checks import scan as scanner
-    from heliograph.catalog import _find as find
-
     if not sources and below is None:
         raise click.UsageError("specify the source directory, such as src", ctx)
     for source in sources:
@@ -252,8 +249,6 @@ def scan(
     if not result.files:
         output.note(f"warning: no Python files were scanned in {', '.join(sources)}")
     if output.json:
-        from heliograph._tools.generators import json_entries as entries
-
         output.document(
             {
                 "files": list(result.files),

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -17,11 +17,18 @@ from heliograph._cli.catalog.projects import below_option, chosen_projects
 from heliograph._cli.completion import complete_catalog
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option, plural
-
-if TYPE_CHECKING:
-    from heliograph._tools.checks.diff import Diff
-    from heliograph.catalog._discovery.project_settings import Project
-    from heliograph.catalog._model import Document
+lazy from heliograph._tools.checks import diff as differ
+lazy from heliograph._tools.checks.diff import Diff
+lazy from heliograph._tools.generators import json_entries as entries
+lazy from heliograph._util.files.reading_and_writing import read_bytes
+lazy from heliograph.catalog import _find as find
+lazy from heliograph.catalog._discovery import project_settings as project
+lazy from heliograph.catalog._discovery.project_settings import Project, ProjectError
+lazy from heliograph.catalog._find import is_path
+lazy from heliograph.catalog._loading.loader import load_document, load_text
+lazy from heliograph.catalog._model import Document
+lazy from heliograph.catalog._stale_references import reject_stale_references
+lazy from heliograph.catalog.errors import CatalogError
 
 _EPILOG: Final = """\b
 Examples:
@@ -122,8 +129,6 @@ def _print(output: Output, name: str, result: Diff) -> None:
 
 
 def _to_json(result: Diff) -> dict[str, Any]:
-    from heliograph._tools.generators import json_entries as entries
-
     return {
         "impact": result.impact,
         "old_version": result.old_version,
@@ -135,8 +140,6 @@ def _to_json(result: Diff) -> dict[str, Any]:
 
 
 def _summary(result: Diff) -> str:
-    from heliograph._tools.checks import diff as differ
-
     if result.impact is None:
         if result.version_fits:
             return "nothing changed"
@@ -160,8 +163,6 @@ def _summary(result: Diff) -> str:
 
 
 def _diff_files(ctx: click.Context, old: str, new: str) -> _Comparison:
-    from heliograph._tools.checks import diff as differ
-
     before = _load_version(old, beside=new)
     after = _load_version(new, beside=old)
     if before is None and after is None:
@@ -178,12 +179,6 @@ def _diff_files(ctx: click.Context, old: str, new: str) -> _Comparison:
 
 def _load_version(location: str, beside: str) -> Document | None:
     """Load a catalog. Return None for an empty file, which `git show` yields for a missing one."""
-    from heliograph._util.files.reading_and_writing import read_bytes
-    from heliograph.catalog import _find as find
-    from heliograph.catalog._discovery import project_settings as project
-    from heliograph.catalog._find import is_path
-    from heliograph.catalog._loading.loader import load_text
-
     if not is_path(location) or (Path(location).is_file() and Path(location).stat().st_size):
         return find.load_one(location)
     project.require_readable([location])
@@ -198,11 +193,6 @@ def _load_version(location: str, beside: str) -> Document | None:
 
 def _diff_against(projects: Sequence[Project], below: Path | None, commit: str) -> _Comparison:
     """Compare the projects' catalogs with their versions at a commit, matching them by name."""
-    from heliograph._tools.checks import diff as differ
-    from heliograph.catalog import _find as find
-    from heliograph.catalog._discovery.project_settings import ProjectError
-    from heliograph.catalog._stale_references import reject_stale_references
-
     files = {
         listed.catalog.resolve(): listed.catalog
         for project in projects
@@ -262,8 +252,6 @@ def _earlier_projects(
     checkout: Checkout, projects: Iterable[Project], below: Path | None
 ) -> list[Project]:
     """Return the projects that existed at the commit, including those removed since."""
-    from heliograph.catalog._discovery import project_settings as project
-
     if below is not None:
         directory = checkout.map_path(below)
         return project.find_below(directory) if directory.is_dir() else []
@@ -275,8 +263,6 @@ def _reject_moved_projects(
     checkout: Checkout, projects: Iterable[Project], earlier_projects: Iterable[Project]
 ) -> None:
     """Raise `ProjectError` if a project looks new while one that isn't compared has disappeared."""
-    from heliograph.catalog._discovery import project_settings as project
-
     compared = {earlier.file.resolve() for earlier in earlier_projects}
     if all(checkout.map_path(current.file) in compared for current in projects):
         return
@@ -293,9 +279,6 @@ def _load_earlier(
     checkout: Checkout, projects: Iterable[Project], files: Iterable[Path]
 ) -> tuple[dict[Path, Document], dict[Path, str]]:
     """Return the catalogs at a commit, and the errors of those that can't be loaded, by path."""
-    from heliograph.catalog._loading.loader import load_document
-    from heliograph.catalog.errors import CatalogError
-
     listed_files = {listed.catalog.resolve() for project in projects for listed in project.catalogs}
     documents = {}
     errors = {}

@@ -16,6 +16,17 @@ from typing import Any, Final
 import click
 
 from heliograph._cli.output import Output, json_option
+lazy from heliograph import observe
+lazy from heliograph._core.declared_catalogs import is_embedded_event
+lazy from heliograph._tools.drafts import starter
+lazy from heliograph._tools.drafts.draft import Draft
+lazy from heliograph._util.at_exit import final_callbacks
+lazy from heliograph.catalog._catalog import Catalog
+lazy from heliograph.catalog._discovery.project_settings import find, shorten
+lazy from heliograph.catalog._discovery.registry import own_files
+lazy from heliograph.catalog._find import load_all, load_installed
+lazy from heliograph.catalog._loading.loader import load_document
+lazy from heliograph.catalog.errors import CatalogError
 
 _EPILOG: Final = """\b
 Examples:
@@ -60,17 +71,6 @@ def draft(
 
 def _observe(directory: Path, output: Output) -> None:
     """Record events, and write the drafts as the last step of process shutdown."""
-    from heliograph import observe
-    from heliograph._core.declared_catalogs import is_embedded_event
-    from heliograph._tools.drafts.draft import Draft
-    from heliograph._util.at_exit import final_callbacks
-    from heliograph.catalog._catalog import Catalog
-    from heliograph.catalog._discovery.project_settings import find
-    from heliograph.catalog._discovery.registry import own_files
-    from heliograph.catalog._find import load_all, load_installed
-    from heliograph.catalog._loading.loader import load_document
-    from heliograph.catalog.errors import CatalogError
-
     find()  # report invalid settings before the application starts
     project_catalogs = [*{document.name: document for document in load_all(own_files())}.values()]
     installed = load_installed(project_catalogs)
@@ -119,9 +119,6 @@ def write_drafts(
     drafts: Mapping[str, str], directory: Path, output: Output, empty_message: str
 ) -> None:
     """Write drafts to new files and report their paths, or print `empty_message` if none exist."""
-    from heliograph._tools.drafts import starter
-    from heliograph.catalog._discovery.project_settings import shorten
-
     written = []
     for name, text in drafts.items():
         try:

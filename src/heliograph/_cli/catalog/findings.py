@@ -4,12 +4,13 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
+lazy from rich.text import Text
 
-if TYPE_CHECKING:
-    from heliograph._cli.output import Output
+lazy from heliograph._cli.output import Output
+lazy from heliograph._util.files.problems import single_line
 
 _STYLES: Final = {
     "error": "bold red",
@@ -26,15 +27,11 @@ def strict_option(text: str) -> Callable[[Callable[..., Any]], Callable[..., Any
 
 def print_finding(output: Output, location: str, label: str, message: str) -> None:
     """Print one finding. In a terminal, its level is colored."""
-    from heliograph._util.files.problems import single_line
-
     location = single_line(location)
     message = single_line(message)
     if not output.rich:
         output.line(f"{location}{label}: {message}")
         return
-    from rich.text import Text
-
     styled = Text.assemble((location, "bold"), (f"{label}: ", _STYLES.get(label, "cyan")), message)
     output.show(styled)
 

@@ -15,6 +15,9 @@ import click
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, plural
+lazy from heliograph._tools.generators import drift, write
+lazy from heliograph.catalog._discovery import project_settings
+lazy from heliograph.catalog._discovery.project_settings import ProjectError, shorten
 
 # A vmui dashboard and the JSON Schema have no header, so they are recognized by their titles.
 _GENERATED_MARKER: Final = re.compile(
@@ -32,8 +35,6 @@ def emit_files(
 ) -> None:
     """Print the files, compare them, or write them."""
     if not output.json:
-        from heliograph.catalog._discovery.project_settings import shorten
-
         files = {Path(shorten(path)): text for path, text in files.items()}
     if printing:
         _print(output, files)
@@ -65,8 +66,6 @@ def _print(output: Output, files: Mapping[Path, str]) -> None:
 
 
 def _compare(output: Output, files: Mapping[Path, str]) -> ExitCode:
-    from heliograph._tools.generators import drift
-
     drifts = {outdated.path: outdated for outdated in drift(files)}
     if output.json:
         output.document(
@@ -106,8 +105,6 @@ def _check_safe_to_overwrite(ctx: click.Context, files: Mapping[Path, str]) -> N
 
 
 def _write(output: Output, files: Mapping[Path, str]) -> None:
-    from heliograph._tools.generators import write
-
     changed = write(files)
     if output.json:
         output.document(
@@ -129,8 +126,6 @@ def find_stale_files(files: Iterable[Path], below: Path) -> list[str]:
 
     Without a warning, Prometheus would keep evaluating the alerts of a service that was removed.
     """
-    from heliograph.catalog._discovery.project_settings import ProjectError, shorten
-
     below = below.resolve()
     current = {path.resolve() for path in files}
     try:
@@ -166,8 +161,6 @@ def _stale_registry_files(files: Collection[Path]) -> list[Path]:
 
 def _configured_outputs(directory: Path) -> set[Path]:
     """Return the output paths of the projects in a directory and of the one that encloses it."""
-    from heliograph.catalog._discovery import project_settings
-
     projects = project_settings.find_below(directory)
     if enclosing := project_settings.find(directory.parent):
         projects.append(enclosing)

@@ -11,7 +11,7 @@ import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
@@ -21,12 +21,26 @@ from heliograph._cli.catalog.projects import below_option, chosen_projects
 from heliograph._cli.completion import complete_catalog
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option, output_of
+lazy from heliograph._tools.checks.lint import lint
+lazy from heliograph._tools.generators import alerts as rules
+lazy from heliograph._tools.generators import grafana as dashboards
+lazy from heliograph._tools.generators import markdown as pages
+lazy from heliograph._tools.generators import python as typed_module
+lazy from heliograph._tools.generators import standalone as module
+lazy from heliograph._tools.generators import vmui as vmui_dashboards
+lazy from heliograph._tools.generators import weaver as registry
+lazy from heliograph.catalog import _find as find
+lazy from heliograph.catalog._discovery import project_settings
+lazy from heliograph.catalog._discovery import project_settings as project
+lazy from heliograph.catalog._discovery.project_settings import KINDS, Project
+lazy from heliograph.catalog._loading.grammar import json_schema
+lazy from heliograph.catalog._model import Document
+lazy from heliograph.catalog._stale_references import (
+    reject_stale_references,
+    warn_about_unsafe_declarations,
+)
 
-if TYPE_CHECKING:
-    from heliograph.catalog._discovery.project_settings import Project
-    from heliograph.catalog._model import Document
-
-    _Command = Callable[..., Any]
+type _Command = Callable[..., Any]
 
 
 def _render(
@@ -37,8 +51,6 @@ def _render(
     `project` is the name of the generating project if the catalog belongs to another project.
     """
     if kind == "python":
-        from heliograph._tools.generators import python as typed_module
-
         return {target: typed_module.render(document, licence=licence)}
     if kind == "standalone":
         if document.foreign_events:
@@ -46,33 +58,19 @@ def _render(
                 f"a standalone module can't have a metric on {min(document.foreign_events)!r}, "
                 "which is another catalog's event; remove the metric, or omit --standalone"
             )
-        from heliograph._tools.generators import standalone as module
-
         return {target: module.render(document, licence=licence)}
     if kind == "markdown":
-        from heliograph._tools.generators import markdown as pages
-
         return {target: pages.render(document)}
     if kind == "grafana":
-        from heliograph._tools.generators import grafana as dashboards
-
         return {target: dashboards.render(document, project)}
     if kind == "vmui":
-        from heliograph._tools.generators import vmui as vmui_dashboards
-
         return {target: vmui_dashboards.render(document, project)}
     if kind in {"alerts", "plain_alerts"}:
-        from heliograph._tools.generators import alerts as rules
-
         return {target: rules.render(document, plain=kind == "plain_alerts")}
-    from heliograph._tools.generators import weaver as registry
-
     return {target / name: text for name, text in registry.render(document).items()}
 
 
 def _schema() -> str:
-    from heliograph.catalog._loading.grammar import json_schema
-
     return json.dumps(json_schema(), indent=2) + "\n"
 
 
@@ -108,8 +106,6 @@ def _generator_command(
         plain: bool = False,
         ignore: tuple[str, ...] = (),
     ) -> None:
-        from heliograph.catalog import _find as find
-
         output_kind = "standalone" if standalone else kind
         alert_check = _AlertCheck(ignore)
         if catalog is None:
@@ -163,8 +159,6 @@ def _render_or_fail(
     licence: str | None,
     project: str = "",
 ) -> dict[Path, str]:
-    from heliograph.catalog._stale_references import warn_about_unsafe_declarations
-
     warn_about_unsafe_declarations([document])  # the output lacks the disabled metrics
     try:
         return _render(kind, document, target, licence, project)
@@ -181,8 +175,6 @@ class _AlertCheck:
     has_errors: bool = False
 
     def report(self, document: Document, settings: Project | None) -> None:
-        from heliograph._tools.checks.lint import lint
-
         ctx = click.get_current_context()
         try:
             findings = lint(document, self.ignore)
@@ -198,8 +190,6 @@ class _AlertCheck:
 
 
 def _find_valid_project() -> Project | None:
-    from heliograph.catalog._discovery import project_settings
-
     try:
         return project_settings.find()
     except project_settings.ProjectError:
@@ -319,8 +309,6 @@ Examples:
 @click.pass_context
 def generate(ctx: click.Context, check: bool, below: Path | None, output: Output) -> None:
     """Generate all files listed in the project's pyproject.toml, as in this example."""
-    from heliograph.catalog._discovery.project_settings import KINDS
-
     alternative = "or use --below DIR for a directory with several projects"
     projects = chosen_projects(ctx, below) or [_require_project(ctx, alternative)]
     files: dict[Path, str] = {}
@@ -344,8 +332,6 @@ def generate(ctx: click.Context, check: bool, below: Path | None, output: Output
 
 
 def _require_project(ctx: click.Context, alternative: str) -> Project:
-    from heliograph.catalog._discovery import project_settings as project
-
     settings = project.find()
     if settings is None:
         fix = f"add one as `heliograph catalog generate --help` shows, {alternative}"
@@ -363,9 +349,6 @@ def _render_project(
     plain: bool = False,
 ) -> dict[Path, str]:
     """Render a project's outputs of these kinds. The options override the project's settings."""
-    from heliograph.catalog import _find as find
-    from heliograph.catalog._stale_references import reject_stale_references
-
     documents = find.load_all([entry.catalog for entry in settings.catalogs])
     reject_stale_references(documents)
     files: dict[Path, str] = {}

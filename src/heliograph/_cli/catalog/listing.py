@@ -3,15 +3,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
 import click
 
 from heliograph._cli.completion import complete_catalog
 from heliograph._cli.output import Output, json_option, plural
-
-if TYPE_CHECKING:
-    from heliograph.catalog._model import EventSpec
+lazy from heliograph._tools.generators import json_entries as entries
+lazy from heliograph.catalog import _find as find
+lazy from heliograph.catalog._model import EventSpec
 
 _EPILOG = """\b
 Examples:
@@ -29,9 +27,6 @@ def list_events(catalogs: tuple[str, ...], output: Output) -> None:
 
     When piped, each line has the name, kind and brief, separated by tabs.
     """
-    from heliograph._tools.generators import json_entries as entries
-    from heliograph.catalog import _find as find
-
     catalog = find.catalogs(catalogs)
     if output.json:
         output.document(

@@ -7,6 +7,7 @@ import click
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option
+lazy from heliograph._tools.drafts import starter
 
 _EPILOG = """\b
 Examples:
@@ -27,8 +28,6 @@ def new(ctx: click.Context, name: str, directory: str, output: Output) -> None:
 
     An existing file is never overwritten.
     """
-    from heliograph._tools.drafts import starter
-
     try:
         path = starter.write(name, directory)
     except FileExistsError as error:

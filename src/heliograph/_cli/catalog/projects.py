@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
-if TYPE_CHECKING:
-    from heliograph.catalog._discovery.project_settings import Project
+lazy from heliograph.catalog._discovery import project_settings
+lazy from heliograph.catalog._discovery.project_settings import Project
 
 
 def below_option(command: Callable[..., Any]) -> Callable[..., Any]:
@@ -26,8 +26,6 @@ def below_option(command: Callable[..., Any]) -> Callable[..., Any]:
 
 def chosen_projects(ctx: click.Context, below: Path | None) -> Sequence[Project]:
     """Return the projects under `below`, or else the one enclosing the working directory."""
-    from heliograph.catalog._discovery import project_settings
-
     if below is None:
         enclosing = project_settings.find()
         return [enclosing] if enclosing is not None else []

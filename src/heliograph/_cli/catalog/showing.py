@@ -8,17 +8,21 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from shutil import get_terminal_size
 from textwrap import wrap
-from typing import TYPE_CHECKING, Any, Final, Optional
+from typing import Any, Final, Optional
 
 import click
+lazy from rich.text import Text
 
 from heliograph._cli.completion import complete_catalog, complete_event
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option
-
-if TYPE_CHECKING:
-    from heliograph.catalog._catalog import Catalog
-    from heliograph.catalog._model import EventSpec, MetricSpec, SpanSpec, Use
+lazy from heliograph._tools.generators import json_entries as entries
+lazy from heliograph._tools.generators.python_layout import literal
+lazy from heliograph._util.files.problems import did_you_mean, shorten
+lazy from heliograph.catalog import _find as find
+lazy from heliograph.catalog._catalog import Catalog
+lazy from heliograph.catalog._find import installed, is_path
+lazy from heliograph.catalog._model import EventSpec, MetricSpec, SpanSpec, Use
 
 _MIN_WRAP_WIDTH: Final = 20  # in columns; a narrower terminal wraps the lines itself
 
@@ -54,9 +58,6 @@ def show(ctx: click.Context, event: str, catalogs: tuple[str, ...], output: Outp
     The output lists its fields, span, metrics and attributes, with example code to emit and handle
     it. An old name resolves to the current one. Exits with 1 if there is no such event.
     """
-    from heliograph._util.files.problems import did_you_mean, shorten
-    from heliograph.catalog import _find as find
-
     catalog = find.catalogs(catalogs)
     if not catalogs:
         catalog = find.with_namespaces(catalog, [event])
@@ -70,8 +71,6 @@ def show(ctx: click.Context, event: str, catalogs: tuple[str, ...], output: Outp
     if output.json:
         output.document(_document(catalog, selection))
     elif output.rich:
-        from rich.text import Text
-
         output.show(*(_style_line(line, Text) for line in _lines(catalog, selection)))
     else:
         for line in _lines(catalog, selection):
@@ -114,8 +113,6 @@ def _find(catalog: Catalog, requested_name: str) -> _Selection | None:
 
 
 def _document(catalog: Catalog, selection: _Selection) -> dict[str, Any]:
-    from heliograph._tools.generators import json_entries as entries
-
     aliases = [old for old, new in catalog.aliases.items() if new == selection.name]
     return {
         "requested_name": selection.requested_name,
@@ -279,9 +276,6 @@ def _emit_example(selection: _Selection) -> list[str]:
 
 
 def _attach_example(catalog: Catalog, selection: _Selection) -> list[str]:
-    from heliograph._tools.generators.python_layout import literal
-    from heliograph.catalog._find import installed, is_path
-
     imports = []
     attach = f'heliograph.attach("mine", "{selection.name}", handle)'
     if selection.whole_span:
@@ -325,8 +319,6 @@ _SAMPLES: Final = {
 
 
 def _value(use: Use) -> str:
-    from heliograph._tools.generators.python_layout import literal
-
     field = use.field
     example = next(iter((*field.examples, *field.values)), None)
     if example is None or field.type == "bytes":

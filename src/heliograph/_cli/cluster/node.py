@@ -16,16 +16,34 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from importlib.util import find_spec
 from ipaddress import ip_network
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import JSON_VERSION, Output, json_option
 from heliograph.apps._process_signals import shutdown_event
-
-if TYPE_CHECKING:
-    from heliograph.partisan import Change, Changes, Inbox, Manager, Node, Tls
+lazy from heliograph import attach, detach, partisan
+lazy from heliograph.erlang._text import format_term, parse_term
+lazy from heliograph.partisan import (
+    Admission,
+    Change,
+    Changes,
+    ChangesDroppedError,
+    Channel,
+    Inbox,
+    JoinError,
+    Manager,
+    Node,
+    PartisanError,
+    Request,
+    Static,
+    Tls,
+)
+lazy from heliograph.partisan._addresses import check_node_name, parse_address
+lazy from heliograph.partisan.discovery import parse_source
+lazy from heliograph.partisan.errors import TermSyntaxError
+lazy from heliograph.partisan.events import MESSAGE_DROPPED
 
 # While the command queue is full, standard input is not read.
 _MAX_QUEUED_COMMANDS: Final = 64
@@ -136,8 +154,6 @@ def node(ctx: click.Context, /, output: Output, **values: Any) -> None:
     Reads one command per line from standard input: members, connections, send NODE NAME TERM
     [ack], broadcast NAME TERM, or leave, which exits.
     """
-    from heliograph.partisan import PartisanError
-
     options = _NodeOptions(**values)
     joins = [_parse_join(ctx, text) for text in options.joins]
     cluster_node = _create_node(ctx, options, joins)
@@ -150,9 +166,6 @@ def node(ctx: click.Context, /, output: Output, **values: Any) -> None:
 
 
 def _create_node(ctx: click.Context, options: _NodeOptions, joins: list[tuple[str, str]]) -> Node:
-    from heliograph.partisan import Admission, Channel, Node
-    from heliograph.partisan.discovery import parse_source
-
     try:
         return Node(
             options.name,
@@ -170,8 +183,6 @@ def _create_node(ctx: click.Context, options: _NodeOptions, joins: list[tuple[st
 
 
 def _create_tls(options: _NodeOptions) -> Tls | None:
-    from heliograph.partisan import Tls
-
     certificate = options.tls_certificate
     ca_file = options.tls_ca_file
     if certificate is None:
@@ -184,8 +195,6 @@ def _create_tls(options: _NodeOptions) -> Tls | None:
 
 
 def _create_manager(name: str, joins: list[tuple[str, str]]) -> Manager:
-    from heliograph import partisan
-
     match name:
         case "hyparview":
             return partisan.HyParView()
@@ -202,8 +211,6 @@ def _create_manager(name: str, joins: list[tuple[str, str]]) -> Manager:
 
 
 def _parse_join(ctx: click.Context, text: str) -> tuple[str, str]:
-    from heliograph.partisan._addresses import check_node_name, parse_address
-
     name, equals, address = text.partition("=")
     if not equals:
         raise click.BadParameter(f"{text!r} is not NAME=HOST:PORT", ctx, param_hint="--join")
@@ -217,8 +224,6 @@ def _parse_join(ctx: click.Context, text: str) -> tuple[str, str]:
 
 def _unquote(name: str) -> str:
     """Return the text of a name that may be written as a quoted atom."""
-    from heliograph.erlang._text import parse_term
-
     return str(parse_term(name)) if name.startswith("'") else name
 
 
@@ -317,8 +322,6 @@ class _NodeSession:
             sys.stdout.flush()
 
     async def _join_all(self, joins: list[tuple[str, str]]) -> None:
-        from heliograph.partisan import Static
-
         if isinstance(self._node.manager, Static):
             await asyncio.gather(*[self._try_join(name, address) for name, address in joins])
         else:
@@ -328,8 +331,6 @@ class _NodeSession:
 
     async def _try_join(self, name: str, address: str) -> None:
         """Join a static peer. A failure isn't fatal, because the manager keeps dialing it."""
-        from heliograph.partisan import JoinError
-
         try:
             await self._node.join(name, address)
         except JoinError as error:
@@ -340,8 +341,6 @@ class _NodeSession:
     @contextmanager
     def _printing_drops(self) -> Iterator[None]:
         """Print dropped messages, such as those sent to a name without an inbox."""
-        from heliograph import attach, detach
-        from heliograph.partisan.events import MESSAGE_DROPPED
 
         def show(_event: str, measurements: Any, metadata: Any, _config: object) -> None:
             details = {key: metadata.get(key) for key in ("target", "peer", "reason")}
@@ -360,8 +359,6 @@ class _NodeSession:
             detach(_DROP_HANDLER_ID)
 
     async def _print_changes(self, changes: Changes) -> None:
-        from heliograph.partisan import ChangesDroppedError
-
         while True:
             try:
                 async for change in changes:
@@ -384,9 +381,6 @@ class _NodeSession:
         self._print("change", data, "\t".join(words))
 
     async def _print_messages(self, inbox: Inbox) -> None:
-        from heliograph.erlang._text import format_term
-        from heliograph.partisan import Request
-
         async for message in inbox:
             self._counts["messages"] += 1
             is_request = isinstance(message, Request)
@@ -398,8 +392,6 @@ class _NodeSession:
             )
 
     async def _print_broadcasts(self, inbox: Inbox) -> None:
-        from heliograph.erlang._text import format_term
-
         async for message in inbox:
             self._counts["messages"] += 1
             text = format_term(message, limit=_MAX_MESSAGE_CHARS)
@@ -421,9 +413,6 @@ class _NodeSession:
                 asyncio.run_coroutine_threadsafe(self._lines.put(line), loop).result()
 
     async def _run_commands(self) -> None:
-        from heliograph.partisan import PartisanError
-        from heliograph.partisan.errors import TermSyntaxError
-
         while True:
             line = (await self._lines.get()).strip()
             if not line:
@@ -505,8 +494,6 @@ class _NodeSession:
         sys.stdout.flush()
 
     async def _send(self, rest: str) -> None:
-        from heliograph.erlang._text import parse_term
-
         words = _SEND_ARGUMENTS.fullmatch(rest)
         if words is None:
             raise ValueError("usage: send NODE NAME TERM [ack]")
@@ -520,8 +507,6 @@ class _NodeSession:
         self._print("sent", {"node": peer, "name": name, "ack": ack}, "")
 
     async def _broadcast(self, rest: str) -> None:
-        from heliograph.erlang._text import parse_term
-
         words = _BROADCAST_ARGUMENTS.fullmatch(rest)
         if words is None:
             raise ValueError("usage: broadcast NAME TERM")

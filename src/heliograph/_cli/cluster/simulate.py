@@ -8,17 +8,20 @@ import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
+lazy from rich.console import Console
+lazy from rich.progress import Progress as Bar
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.new_files import NewFile
 from heliograph._cli.output import Output, json_option, plural
 from heliograph._util.files.reading_and_writing import write_bytes
-
-if TYPE_CHECKING:
-    from heliograph.partisan.simulator._experiments import Progress
+lazy from heliograph.partisan.simulator._experiments import Progress, run
+lazy from heliograph.partisan.simulator._plots import svg
+lazy from heliograph.partisan.simulator._report import document, table
+lazy from heliograph.partisan.simulator.scenario import ScenarioError, load
 
 _EPILOG = """\b
 Examples:
@@ -50,11 +53,6 @@ def simulate(
 
     The simulation is deterministic: the same scenario produces an identical report.
     """
-    from heliograph.partisan.simulator._experiments import run
-    from heliograph.partisan.simulator._plots import svg
-    from heliograph.partisan.simulator._report import document, table
-    from heliograph.partisan.simulator.scenario import ScenarioError, load
-
     try:
         settings = load(scenario, changes)
     except ScenarioError as error:
@@ -81,9 +79,6 @@ def _progress() -> Iterator[Progress | None]:
     if not sys.stderr.isatty():
         yield None
         return
-    from rich.console import Console
-    from rich.progress import Progress as Bar
-
     with Bar(console=Console(file=sys.stderr), transient=True) as bar:
         tasks: dict[str, Any] = {}
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -19,10 +19,10 @@ from heliograph._cli.modbus.target import (
 from heliograph._cli.modbus.values import format_value
 from heliograph._cli.new_files import NewFile
 from heliograph._cli.output import Output, json_option, plural
-
-if TYPE_CHECKING:
-    from heliograph.modboss import AsyncDevice
-    from heliograph.modboss.snapshot import Snapshot
+lazy from heliograph._plain import plain
+lazy from heliograph.modboss import AsyncDevice, DeviceError, Schema, is_transient
+lazy from heliograph.modboss.snapshot import Snapshot, adump
+lazy from heliograph.modboss.snapshot import diff as differences
 
 _DUMP_EPILOG = """\b
 Examples:
@@ -69,8 +69,6 @@ def dump(
     """
     if (schema is None) == (not ranges):
         raise click.UsageError("specify what to read: either ranges or a --schema", ctx)
-    from heliograph.modboss import AsyncDevice, Schema
-
     schema_type = load_schema(schema) if schema is not None else Schema
     transport, device_id = resolve_device(ctx, url, schema_type, unit, timeout)
     device = AsyncDevice(schema_type, transport, device_id, timeout=timeout, **link)
@@ -92,9 +90,6 @@ def dump(
 async def _take_snapshot(
     selection: Any, device: AsyncDevice[Any], source: str, attempts: int
 ) -> Snapshot:
-    from heliograph.modboss import DeviceError, is_transient
-    from heliograph.modboss.snapshot import adump
-
     async with device:
         unit = device.unit
 
@@ -120,10 +115,6 @@ async def _take_snapshot(
 @click.pass_context
 def diff(ctx: click.Context, before: str, after: str, schema: str | None, output: Output) -> None:
     """Compare two dumps. Exits with 1 if they differ."""
-    from heliograph._plain import plain
-    from heliograph.modboss.snapshot import Snapshot
-    from heliograph.modboss.snapshot import diff as differences
-
     schema_type = load_schema(schema) if schema is not None else None
     changes = differences(Snapshot.load(before), Snapshot.load(after), schema_type)
     if output.json:

@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
 from shlex import quote
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -21,9 +21,17 @@ from heliograph._cli.modbus.target import (
 )
 from heliograph._cli.modbus.values import format_value
 from heliograph._cli.output import Output, json_option
-
-if TYPE_CHECKING:
-    from heliograph.modboss.profiles import Identification
+lazy from heliograph.modboss import (
+    CorruptReplyError,
+    DeviceError,
+    Link,
+    LinkLostError,
+    ReplyTimeoutError,
+)
+lazy from heliograph.modboss._transports import full_url, with_other_framing
+lazy from heliograph.modboss.faults import GatewayPathError, GatewayTargetError
+lazy from heliograph.modboss.profiles import UNITS, Identification
+lazy from heliograph.modboss.profiles import identify as identify_units
 
 _EPILOG = """\b
 Examples:
@@ -50,9 +58,6 @@ def identify(
     transport = transport_of(ctx, url, timeout)
     if unit is not None:
         check_unit(ctx, transport, unit)
-    from heliograph.modboss._transports import full_url
-    from heliograph.modboss.faults import GatewayPathError, GatewayTargetError
-
     results: list[Identification] = []
     try:
         transport, results = asyncio.run(_identify(transport, unit, link))
@@ -92,9 +97,6 @@ async def _identify(
     transport: Any, unit: int | None, options: Any
 ) -> tuple[Any, list[Identification]]:
     """Identify a device, in the other framing if necessary. Also return the transport used."""
-    from heliograph.modboss import CorruptReplyError, DeviceError, LinkLostError, ReplyTimeoutError
-    from heliograph.modboss._transports import with_other_framing
-
     try:
         return transport, await _probe(transport, unit, options)
     except ReplyTimeoutError, LinkLostError, CorruptReplyError:
@@ -106,10 +108,6 @@ async def _identify(
 
 
 async def _probe(transport: Any, unit: int | None, options: Any) -> list[Identification]:
-    from heliograph.modboss import Link
-    from heliograph.modboss.profiles import UNITS
-    from heliograph.modboss.profiles import identify as identify_units
-
     units = [unit] if unit is not None else UNITS
     specified = {name: value for name, value in options.items() if value is not None}
     async with Link(transport, **specified) as link:

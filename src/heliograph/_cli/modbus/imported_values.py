@@ -4,15 +4,13 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import click
 
 from heliograph._cli.modbus.target import resolve_device
-
-if TYPE_CHECKING:
-    from heliograph._tools.plausibility import Doubt
-    from heliograph.modboss import AsyncDevice, Schema
+lazy from heliograph._tools.plausibility import Doubt, Plausibility, lasting, summaries
+lazy from heliograph.modboss import AsyncDevice, ModbossError, Schema
 
 IMPLAUSIBLE_PREFIX: Final = "Plausibility warning"
 UNCHECKED_PREFIX: Final = "The values were not checked"
@@ -37,9 +35,6 @@ def check(
 
     `link` holds keyword arguments for `AsyncDevice`, including `timeout`.
     """
-    from heliograph._tools.plausibility import Plausibility, summaries
-    from heliograph.modboss import AsyncDevice, ModbossError
-
     rules = Plausibility(schema.mappings)
     try:
         device = AsyncDevice(
@@ -62,8 +57,6 @@ def check(
 
 async def _inspect_device(device: AsyncDevice[Any]) -> tuple[list[Doubt], list[str]]:
     """Return the plausibility warnings, and the names of the values that could not be read."""
-    from heliograph._tools.plausibility import lasting
-
     async with device:
         values = await device.read("all", on_refusal="split", on_decode_error="omit")
         readable = [name for name, mapping in device.schema.mappings.items() if mapping.readable]

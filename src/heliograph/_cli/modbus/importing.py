@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 import dataclasses
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, cast, get_args
+from typing import Any, cast, get_args
 
 import click
 
@@ -17,12 +17,20 @@ from heliograph._cli.modbus.target import SECONDS, link_options, resolve_device
 from heliograph._cli.new_files import NewFile
 from heliograph._cli.output import Output, json_option, plural
 from heliograph._util.files.reading_and_writing import write_bytes
-
-if TYPE_CHECKING:
-    from heliograph._tools.importers.headings import Role
-    from heliograph._tools.importers.proposed_device_file import Proposal
-    from heliograph._tools.importers.table_entries import Header
-    from heliograph.modboss import AsyncDevice
+lazy from heliograph._tools.importers.headings import Role
+lazy from heliograph._tools.importers.proposed_device_file import (
+    DRAFT_NOTICE,
+    UNCONFIRMED_KEY,
+    WRITE_NOTICE,
+    Proposal,
+    propose,
+)
+lazy from heliograph._tools.importers.sample_rows import describe_samples
+lazy from heliograph._tools.importers.sheets import TableError
+lazy from heliograph._tools.importers.table_entries import Header
+lazy from heliograph._tools.importers.tool_detection import CONFIG_SUFFIXES, read_configuration
+lazy from heliograph._tools.importers.trial_reads import resolve_open_options
+lazy from heliograph.modboss import AsyncDevice, Schema
 
 _EPILOG = """\b
 Examples:
@@ -40,8 +48,6 @@ _NO_DEVICES = (
 def _parse_roles(
     _ctx: click.Context, _parameter: click.Parameter, assignments: tuple[str, ...]
 ) -> dict[str, Role]:
-    from heliograph._tools.importers.headings import Role
-
     choices = [role for role in get_args(Role) if role != "scale"]  # which is provisional
     roles: dict[str, Role] = {}
     for assignment in assignments:
@@ -108,11 +114,6 @@ def import_table(
     configuration. Each device then gets a file and a gateway.yaml entry in --output, and is only
     read with --read. URL and --unit fill in any gaps.
     """
-    from heliograph._tools.importers.proposed_device_file import propose
-    from heliograph._tools.importers.sheets import TableError
-    from heliograph._tools.importers.tool_detection import CONFIG_SUFFIXES, read_configuration
-    from heliograph.modboss import AsyncDevice, Schema
-
     try:
         configuration = read_configuration(table)
     except TableError as error:
@@ -182,8 +183,6 @@ def import_table(
 
 
 def _print_summary(output: Output, proposal: Proposal, path: str | None) -> None:
-    from heliograph._tools.importers.proposed_device_file import DRAFT_NOTICE, WRITE_NOTICE
-
     where = f" in {path}" if path is not None else ""
     count = len(proposal.mappings) - len(proposal.doubtful_names)
     output.note(f"{plural(count, 'value')}{where}. {DRAFT_NOTICE}")
@@ -193,8 +192,6 @@ def _print_summary(output: Output, proposal: Proposal, path: str | None) -> None
 
 def _print_questions(output: Output, proposal: Proposal, *, probed: bool) -> None:
     """Print what the user has to decide. It comes last, so that it doesn't scroll out of view."""
-    from heliograph._tools.importers.proposed_device_file import UNCONFIRMED_KEY
-
     for warning in proposal.warnings:
         output.note(f"Warning: {warning}")
     if proposal.warnings:
@@ -215,8 +212,6 @@ def _print_questions(output: Output, proposal: Proposal, *, probed: bool) -> Non
 
 
 def _report(output: Output, proposal: Proposal) -> None:
-    from heliograph._tools.importers.sample_rows import describe_samples
-
     print_truncated(output, "Columns", [_format_header(header) for header in proposal.headers])
     if proposal.unused:
         output.note(f"Not used: the columns {', '.join(map(repr, proposal.unused))}")
@@ -246,7 +241,5 @@ def _abbreviate(names: list[str]) -> str:
 
 
 async def _resolve_with_device(proposal: Proposal, device: AsyncDevice[Any]) -> Proposal:
-    from heliograph._tools.importers.trial_reads import resolve_open_options
-
     async with device:
         return await resolve_open_options(proposal, device)

@@ -6,7 +6,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Collection, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import click
 
@@ -21,10 +21,10 @@ from heliograph._cli.modbus.imported_values import (
 from heliograph._cli.modbus.target import resolve_device
 from heliograph._cli.output import Output, plural
 from heliograph._util.files.reading_and_writing import write_bytes
-
-if TYPE_CHECKING:
-    from heliograph._tools.importers.configured_devices import ConfiguredDevice
-    from heliograph.modboss import Schema
+lazy from heliograph._tools.importers.configured_devices import ConfiguredDevice
+lazy from heliograph._tools.plausibility import Plausibility
+lazy from heliograph.modboss import Schema, SchemaError
+lazy from heliograph.modboss._transports import full_url
 
 _MAX_LISTED: Final = 20
 """The maximum number of messages of one kind to print."""
@@ -132,8 +132,6 @@ def _check(ctx: click.Context, device: ConfiguredDevice, link: dict[str, Any]) -
 
 
 def _schema(device: ConfiguredDevice) -> type[Schema]:
-    from heliograph.modboss import Schema
-
     return Schema.from_mappings(device.name, device.mappings, **device.options)
 
 
@@ -150,9 +148,6 @@ def _is_file(path: str) -> bool:
 def _with_defaults(
     ctx: click.Context, devices: Sequence[ConfiguredDevice], url: str | None, unit: int | None
 ) -> list[ConfiguredDevice]:
-    from heliograph.modboss import Schema
-    from heliograph.modboss._transports import full_url
-
     result = []
     for original in devices:
         device = original
@@ -243,8 +238,6 @@ def _with_unique_names(
 
 def _existing_entries(file: Path) -> Mapping[str, _GatewayEntry]:
     """Return the devices in a gateway file by name, if the file exists."""
-    from heliograph.modboss._transports import full_url
-
     try:
         from heliograph.apps.gateway import load
     except ImportError:
@@ -258,8 +251,6 @@ def _existing_entries(file: Path) -> Mapping[str, _GatewayEntry]:
 
 def _is_import_of(device: ConfiguredDevice, file: Path, entry: _GatewayEntry | None) -> bool:
     """Return whether a file shares values with the device, and has no other address or unit ID."""
-    from heliograph.modboss import Schema, SchemaError
-
     try:
         schema = Schema.from_file(file)
     except SchemaError:
@@ -304,8 +295,6 @@ def _print_check_hint(
     file: Path | None, devices: Sequence[ConfiguredDevice], output: Output
 ) -> None:
     """Explain how to check the values, and list the devices that cannot be checked."""
-    from heliograph._tools.plausibility import Plausibility
-
     later = "" if file is None else f" To check them now: heliograph doctor {file}"
     output.note(f"No device was read; with --read, an import checks the values.{later}")
     if unknown := [device.name for device in devices if not Plausibility(_schema(device).mappings)]:

@@ -4,16 +4,16 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.modbus.target import format_location
 from heliograph._cli.output import Output, json_option, plural
-
-if TYPE_CHECKING:
-    from heliograph.modboss.profiles import Profile
+lazy from heliograph.modboss.profiles import Profile
+lazy from heliograph.modboss.profiles import profiles as find
+lazy from heliograph.modboss.profiles._lookup import nearest
 
 _UNTESTED = "not tested on a device"
 _EPILOG = """\b
@@ -32,9 +32,6 @@ def profiles(ctx: click.Context, word: str, output: Output) -> None:
 
     WORD may be part of a name, or a kind of device: meter, inverter or battery.
     """
-    from heliograph.modboss.profiles import profiles as find
-    from heliograph.modboss.profiles._lookup import nearest
-
     matches = find(word)
     if output.json:
         output.document({"profiles": [_as_json(profile) for profile in matches]})

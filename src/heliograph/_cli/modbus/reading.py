@@ -7,7 +7,7 @@ import asyncio
 from collections.abc import Mapping
 from dataclasses import asdict, replace
 from shlex import quote
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -15,10 +15,13 @@ from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.modbus.target import Target, format_location, target_options
 from heliograph._cli.modbus.values import format_value
 from heliograph._cli.output import Output, json_option, plural
-
-if TYPE_CHECKING:
-    from heliograph._tools.plausibility import Doubt
-    from heliograph.modboss import Reading
+lazy from heliograph._plain import plain
+lazy from heliograph._tools.plausibility import Doubt, lasting, summaries
+lazy from heliograph.modboss import AsyncDevice, BadValueError, DecodeError, DeviceError, Reading
+lazy from heliograph.modboss._transports import redact_password, with_other_framing
+lazy from heliograph.modboss.faults import UnreachableError
+lazy from heliograph.modboss.profiles import implausible
+lazy from heliograph.modboss.sunspec import find_unit
 
 _EPILOG = """\b
 Examples:
@@ -59,10 +62,6 @@ def read(
     target = Target.of(ctx, url, names, schema=schema, unit=unit, **options)
     # Another model or firmware version may lack some of a profile's registers.
     partial = partial or bool(target.schema.schema_settings.about)
-    from heliograph._tools.plausibility import summaries
-    from heliograph.modboss import DecodeError, DeviceError
-    from heliograph.modboss._transports import redact_password, with_other_framing
-
     url = redact_password(url)  # from here on, it is only used in hints
     search = (schema or "").lower() == "sunspec" and unit is None
     try:
@@ -115,8 +114,6 @@ def read(
 
 def _warn_if_implausible(output: Output, reading: Mapping[str, Any], url: str) -> None:
     """Warn that the profile may be for another model if the values are implausible."""
-    from heliograph.modboss.profiles import implausible
-
     if suspects := implausible(reading):
         output.note(
             f"Implausible values: {', '.join(suspects)}. Is the profile for another model? "
@@ -133,11 +130,6 @@ async def _read(
     Implausible values are read again to rule out a change between two requests. With `search`,
     other unit IDs are tried if a SunSpec device does not respond.
     """
-    from heliograph._tools.plausibility import lasting
-    from heliograph.modboss import AsyncDevice, BadValueError, DecodeError, DeviceError
-    from heliograph.modboss.faults import UnreachableError
-    from heliograph.modboss.sunspec import find_unit
-
     options = {"on_refusal": "split", "on_decode_error": "omit"} if partial else {}
     async with target.device(max_gap=max_gap, **options) as device:
         responder: AsyncDevice[Any] = device
@@ -171,8 +163,6 @@ def _print_json(
     reading: Reading,
     implausible: list[Doubt],
 ) -> None:
-    from heliograph._plain import plain
-
     missing = reading.missing
     output.document(
         {

@@ -8,12 +8,15 @@ import re
 import sys
 from collections.abc import Iterable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
-if TYPE_CHECKING:
-    from heliograph.modboss import ObjectType, Schema
+lazy from heliograph.modboss import ObjectType, Schema
+lazy from heliograph.modboss._object_types import BITS, MAX_ADDRESS
+lazy from heliograph.modboss._schemas.mapping_options import JOINING
+lazy from heliograph.modboss._schemas.notation import cell
+lazy from heliograph.modboss.profiles import named_schema
 
 _OBJECT_TYPES: Final[dict[str, ObjectType]] = {
     "holding": "holding_register",
@@ -44,9 +47,6 @@ UNIT_ID: Final = _UnitId(0, 255)
 
 def load_schema(source: str) -> type[Schema]:
     """Load a schema from `sunspec`, a profile name, a file or `package.module:Class`."""
-    from heliograph.modboss import Schema
-    from heliograph.modboss.profiles import named_schema
-
     try:
         builtin = None if Path(source).is_file() else named_schema(source)
     except LookupError as error:
@@ -78,16 +78,10 @@ def load_schema(source: str) -> type[Schema]:
 
 def schema_of_addresses(specs: Sequence[str]) -> type[Schema]:
     """Build a schema from addresses such as `holding:100:2:float32`, which double as names."""
-    from heliograph.modboss import Schema
-
     return Schema.from_mappings("addresses", [_parse_mapping(spec) for spec in specs])
 
 
 def _parse_mapping(spec: str) -> dict[str, Any]:
-    from heliograph.modboss._object_types import BITS
-    from heliograph.modboss._schemas.mapping_options import JOINING
-    from heliograph.modboss._schemas.notation import cell
-
     kind, *rest = spec.split(":")
     object_type = parse_type(spec, kind)
     mapping: dict[str, Any] = {"name": spec, "type": object_type}
@@ -122,8 +116,6 @@ def _parse_mapping(spec: str) -> dict[str, Any]:
 
 def parse_ranges(specs: Iterable[str]) -> dict[ObjectType, list[range]]:
     """Parse ranges like `holding:100-199`, `holding:100:100` or `coil:5`, by object type."""
-    from heliograph.modboss._object_types import MAX_ADDRESS
-
     ranges: dict[ObjectType, list[range]] = {}
     for spec in specs:
         mapping = _parse_mapping(spec)

@@ -6,7 +6,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
@@ -19,9 +19,19 @@ from heliograph._cli.modbus.target import (
     transport_of,
 )
 from heliograph._cli.output import Output, json_option, plural
-
-if TYPE_CHECKING:
-    from heliograph.modboss import ObjectType, Unit
+lazy from heliograph.modboss import (
+    CorruptReplyError,
+    DesyncError,
+    ExceptionReplyError,
+    GatewayPathError,
+    GatewayTargetError,
+    Link,
+    LinkLostError,
+    ObjectType,
+    ReplyTimeoutError,
+    Unit,
+)
+lazy from heliograph.modboss._transports import with_other_framing
 
 _MAX_RECONNECTS = 2
 """Maximum number of retries per unit after the server has closed the connection."""
@@ -93,8 +103,6 @@ def scan(
             "unit hides the next ones, so if one is missing, set --timeout above the gateway's."
         )
     if not results:
-        from heliograph.modboss._transports import with_other_framing
-
         if (other := with_other_framing(transport)) is not None:
             scheme = str(other).partition(":")[0]
             output.note(f"The server may use {scheme}: heliograph modbus scan {other}")
@@ -126,8 +134,6 @@ def _format_result(result: dict[str, Any]) -> str:
 
 async def _read_probe(unit: Unit, object_type: ObjectType, addresses: range) -> list[int]:
     """Read from a unit, retrying after a disconnect, which doesn't prove that it is absent."""
-    from heliograph.modboss import LinkLostError
-
     for _ in range(_MAX_RECONNECTS):
         with suppress(LinkLostError):
             return await unit.read(object_type, addresses.start, len(addresses))
@@ -142,17 +148,6 @@ async def _probe_units(
     options: dict[str, Any],
 ) -> AsyncIterator[dict[str, Any] | None]:
     """Yield a result for each unit that responds, and None for each that times out."""
-    from heliograph.modboss import (
-        CorruptReplyError,
-        DesyncError,
-        ExceptionReplyError,
-        GatewayPathError,
-        GatewayTargetError,
-        Link,
-        LinkLostError,
-        ReplyTimeoutError,
-    )
-
     specified = {option: value for option, value in options.items() if value is not None}
     async with Link(transport, **specified) as link:
         await link.connect()

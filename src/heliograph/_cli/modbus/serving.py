@@ -10,7 +10,8 @@ import sys
 import time
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy import ssl
 
 import click
 
@@ -20,11 +21,11 @@ from heliograph._cli.modbus.values import assignments, format_time_of_day, parse
 from heliograph._cli.output import JSON_VERSION, Output, json_option, plural
 from heliograph._util.hosts import is_loopback
 from heliograph.apps._process_signals import shutdown_event
-
-if TYPE_CHECKING:
-    import ssl
-
-    from heliograph.modboss.virtual import InjectedFault, Request, VirtualDevice, VirtualServer
+lazy from heliograph.modboss import virtual
+lazy from heliograph.modboss._schemas.value_parsing import parse_for_mapping
+lazy from heliograph.modboss.snapshot import Snapshot
+lazy from heliograph.modboss.virtual import InjectedFault, Request, VirtualDevice, VirtualServer
+lazy from heliograph.modboss.virtual._virtual_device import as_encodable, dependency_rank
 
 _PORT: Final = click.IntRange(0, 65535)
 _PEM_FILE: Final = click.Path(exists=True, dir_okay=False)
@@ -77,8 +78,6 @@ def serve(
     """Simulate a device from a schema or dump, with scripted values and faults."""
     if over in {"rtu", "ascii"}:
         require_serial()
-    from heliograph.modboss.virtual import VirtualServer
-
     device = _create_device(ctx, snapshot, schema, unit, values)
     for text in faults:
         kinds, conditions = parse_fault(text)
@@ -107,11 +106,6 @@ def _create_device(
     unit: int | None,
     values: tuple[str, ...],
 ) -> VirtualDevice:
-    from heliograph.modboss._schemas.value_parsing import parse_for_mapping
-    from heliograph.modboss.snapshot import Snapshot
-    from heliograph.modboss.virtual import VirtualDevice
-    from heliograph.modboss.virtual._virtual_device import as_encodable, dependency_rank
-
     schema_type = load_schema(schema) if schema is not None else None
     if (schema or "").lower() == "sunspec":
         msg = "a SunSpec device is simulated from a dump: pass its file, without --schema"
@@ -142,8 +136,6 @@ def _create_device(
 
 
 def _ssl_context(cert: str, key: str | None, ca: str | None) -> ssl.SSLContext:
-    import ssl
-
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.load_cert_chain(cert, key)
@@ -293,8 +285,6 @@ def parse_fault(text: str) -> tuple[tuple[InjectedFault, ...], dict[str, Any]]:
 
 
 def _parse_kind(text: str, kind: str) -> InjectedFault:
-    from heliograph.modboss import virtual
-
     name, equals, value = kind.partition("=")
     factories: dict[str, tuple[Callable[..., InjectedFault], Any]] = {
         "refuse": (

@@ -7,18 +7,17 @@ import dataclasses
 from collections.abc import Callable, Sequence
 from collections.abc import Mapping as MappingOf
 from importlib.util import find_spec
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
 
 from heliograph._cli.modbus.register_arguments import UNIT_ID, load_schema, schema_of_addresses
 from heliograph._cli.seconds import Seconds
 from heliograph._util.files.problems import did_you_mean, listing
-
-if TYPE_CHECKING:
-    from heliograph.modboss import AsyncDevice, Mapping, Schema
-    from heliograph.modboss._transports import Transport
-
+from heliograph.modboss._transports import Transport
+lazy from heliograph.modboss import DEFAULT_RETRY, AsyncDevice, Mapping, Schema
+lazy from heliograph.modboss._transports import Serial, transport_from_url, unit_problem
+lazy from heliograph.modboss.codecs._enums_and_flags import IntegerBackedCodec
 
 SECONDS: Final = Seconds()
 """The click type of positive durations."""
@@ -158,8 +157,6 @@ class Target:
 
     def device(self, **options: Any) -> AsyncDevice[Any]:
         """Create the device, which connects on its first request."""
-        from heliograph.modboss import DEFAULT_RETRY, AsyncDevice
-
         retry = dataclasses.replace(DEFAULT_RETRY, attempts=self.attempts)
         return AsyncDevice(
             self.schema, self.transport, self.device_id, **{"retry": retry, **self.link, **options}
@@ -177,8 +174,6 @@ class Target:
 
 def _with_parts(schema: type[Schema], names: Sequence[str]) -> type[Schema]:
     """Extend a schema with mappings for the named flags or bit fields, like `status.running`."""
-    from heliograph.modboss.codecs._enums_and_flags import IntegerBackedCodec
-
     added = []
     for name in names:
         parent, _, part = name.rpartition(".")
@@ -210,8 +205,6 @@ def transport_of(
     ctx: click.Context, url: str, timeout: float | None, port: int | None = None
 ) -> Transport:
     """Parse a URL argument into a transport, with `port` as the default port."""
-    from heliograph.modboss._transports import Serial, transport_from_url
-
     try:
         transport = transport_from_url(url, port)
     except ValueError as error:
@@ -223,8 +216,6 @@ def transport_of(
 
 def check_unit(ctx: click.Context, transport: Transport, unit: int) -> None:
     """Reject a unit ID that is invalid for this transport and command."""
-    from heliograph.modboss._transports import unit_problem
-
     if problem := unit_problem(transport, unit, written=ctx.info_name == "write"):
         raise click.BadParameter(problem, ctx, param_hint="unit")
 

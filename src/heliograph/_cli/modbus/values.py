@@ -6,13 +6,13 @@ from __future__ import annotations
 import ast
 import time
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
-if TYPE_CHECKING:
-    from heliograph.modboss import Mapping
-    from heliograph.modboss.virtual import Script
+lazy from heliograph._plain import plain, rendered, single
+lazy from heliograph.modboss import Mapping
+lazy from heliograph.modboss.virtual import Script, ramp, sine, steps
 
 
 def assignments(texts: Iterable[str], *, addresses: bool) -> list[tuple[str, str]]:
@@ -30,8 +30,6 @@ def assignments(texts: Iterable[str], *, addresses: bool) -> list[tuple[str, str
 
 def parse_script(text: str) -> Script | None:
     """Parse `sine(20, 5, 60)`, `ramp(0, 100, 60)` or `steps(1, 2, 3)`; otherwise return None."""
-    from heliograph.modboss.virtual import ramp, sine, steps
-
     scripts: dict[str, Callable[..., Script]] = {"ramp": ramp, "sine": sine, "steps": steps}
     name, opening, rest = text.partition("(")
     if name not in scripts or not opening or not rest.endswith(")"):
@@ -51,8 +49,6 @@ def parse_script(text: str) -> Script | None:
 
 def format_value(value: Any, mapping: Mapping | None = None) -> str:
     """Format a value on one line, limiting a `float32` to single precision."""
-    from heliograph._plain import plain, rendered, single
-
     if type(value) is float and mapping is not None and mapping.codec_name == "float32":
         value = single(value)
     return rendered(plain(value))

@@ -7,9 +7,14 @@ import asyncio
 import json
 import math
 from collections import deque
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import click
+lazy from rich.box import SIMPLE_HEAD
+lazy from rich.console import Console, Group
+lazy from rich.live import Live
+lazy from rich.table import Table
+lazy from rich.text import Text
 
 import heliograph
 from heliograph._cli.modbus.target import SECONDS, Target, target_options
@@ -17,11 +22,8 @@ from heliograph._cli.modbus.values import format_time_of_day, format_value
 from heliograph._cli.output import JSON_VERSION, Output, json_option, plural
 from heliograph._cli.seconds import Seconds
 from heliograph.apps._process_signals import shutdown_event
-
-if TYPE_CHECKING:
-    from rich.console import Group
-
-    from heliograph.modboss import PollGroup, Update
+lazy from heliograph._plain import plain
+lazy from heliograph.modboss import PollGroup, Polling, Update
 
 # As many readings as fit next to a name and a value.
 _SPARKLINE_LENGTH: Final = 32
@@ -84,8 +86,6 @@ class _WatchSession:
         self._counts = {"updates": 0, "changes": 0, "failures": 0, "readings": 0}
 
     async def run(self, duration: float | None) -> None:
-        from heliograph.modboss import Polling
-
         device = self._target.device(on_refusal="split")
         polling = Polling(max_backoff=0)
         names = self._target.names or "all"
@@ -158,8 +158,6 @@ class _WatchSession:
             self._output.line(f"{time_of_day}\t{name}\t{format_value(value, mapping)}{unit}")
 
     def _document(self, update: Update) -> None:
-        from heliograph._plain import plain
-
         failure = update.failure
         self._print_object(
             "update",
@@ -217,9 +215,6 @@ class _View:
         }
 
     async def draw(self, every: float) -> None:
-        from rich.console import Console
-        from rich.live import Live
-
         console = Console(highlight=False, emoji=False, markup=False)
         with Live(console=console, auto_refresh=False, transient=False) as live:
             try:
@@ -242,11 +237,6 @@ class _View:
             samples.append(None if group.failure is not None else group.values.get(name))
 
     def table(self) -> Group:
-        from rich.box import SIMPLE_HEAD
-        from rich.console import Group
-        from rich.table import Table
-        from rich.text import Text
-
         group = self._group
         mappings = group.device.schema.mappings
         table = Table(box=SIMPLE_HEAD, pad_edge=False)

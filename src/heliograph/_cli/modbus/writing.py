@@ -5,16 +5,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping as MappingOf
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from heliograph._cli.modbus.target import SECONDS, Target, format_location, target_options
 from heliograph._cli.modbus.values import assignments, format_value
 from heliograph._cli.output import Output, json_option
-
-if TYPE_CHECKING:
-    from heliograph.modboss import AsyncDevice, Mapping
+lazy from heliograph.modboss import AsyncDevice, Mapping, ModbossError
+lazy from heliograph.modboss._schemas.value_parsing import parse_for_mapping
+lazy from heliograph.modboss.sunspec._sunspec_device import AsyncSunSpecDevice
 
 _EPILOG = """\b
 Examples:
@@ -67,8 +67,6 @@ def write(
         raise click.UsageError("--settling-time requires --verify", ctx)
     pairs = assignments(values, addresses=options["schema"] is None)
     target = Target.of(ctx, url, [name for name, _ in pairs], **options)
-    from heliograph.modboss import ModbossError
-
     device = target.device(single_writes=single_writes, on_refusal="split" if partial else "raise")
     try:
         mappings, parsed_values = asyncio.run(
@@ -114,9 +112,6 @@ async def _write(
     device: AsyncDevice[Any], pairs: list[tuple[str, str]], *, verify: bool, settling_time: float
 ) -> tuple[MappingOf[str, Mapping], dict[str, Any]]:
     """Parse and write the values. Return the mappings and the parsed values."""
-    from heliograph.modboss._schemas.value_parsing import parse_for_mapping
-    from heliograph.modboss.sunspec._sunspec_device import AsyncSunSpecDevice
-
     async with device:
         schema = device.schema
         if isinstance(device, AsyncSunSpecDevice):

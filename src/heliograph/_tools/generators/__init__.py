@@ -14,6 +14,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
+lazy import yaml
+
 from heliograph._util.files.reading_and_writing import write_bytes
 
 __all__ = ["Drift", "drift", "to_yaml", "visible", "write"]
@@ -122,7 +124,6 @@ def to_yaml(data: Mapping[str, Any], *comments: str) -> str:
     Raises:
         ImportError: PyYAML is not installed.
     """
-    import yaml
 
     class Dumper(yaml.SafeDumper):
         """A subclass, so that the custom representers don't affect `SafeDumper`."""

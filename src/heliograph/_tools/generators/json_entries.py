@@ -3,15 +3,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from heliograph._util.files.problems import FileProblem, Where
 from heliograph.catalog._model import Deprecation, Document, EventSpec, MetricSpec, SpanSpec, Use
-
-if TYPE_CHECKING:
-    from heliograph._tools.checks.diff import CatalogChange
-    from heliograph._tools.checks.events_in_source import Execution
-    from heliograph._tools.checks.lint import LintFinding
+lazy from heliograph._tools.checks.diff import CatalogChange
+lazy from heliograph._tools.checks.events_in_source import Execution
+lazy from heliograph._tools.checks.lint import LintFinding
 
 
 def _serialize_attributes(of: object, *names: str) -> dict[str, Any]:

@@ -19,7 +19,7 @@ import unicodedata
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._tools.importers.cells import CASE_SENSITIVE_UNITS, ucum
 from heliograph._tools.importers.proposed_device_file import device_file
@@ -27,9 +27,7 @@ from heliograph.modboss._schemas.schema import Schema
 from heliograph.modboss._transports import Transport, full_url
 from heliograph.modboss.errors import SchemaError
 from heliograph.modboss.profiles._classification import default_display_name
-
-if TYPE_CHECKING:
-    from heliograph._tools.importers.foreign_yaml import YamlMapping
+lazy from heliograph._tools.importers.foreign_yaml import YamlMapping
 
 _MAX_DELAY_S: Final = 3600
 

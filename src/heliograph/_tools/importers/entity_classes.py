@@ -3,13 +3,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.modboss._schemas.value_types import QUANTITY_NAMES
-
-if TYPE_CHECKING:
-    from heliograph._tools.importers.configured_devices import Collected
-    from heliograph._tools.importers.foreign_yaml import YamlMapping
+lazy from heliograph._tools.importers.configured_devices import Collected
+lazy from heliograph._tools.importers.foreign_yaml import YamlMapping
 
 # Entity key -> (mapping option, translation of its values). Later keys take precedence.
 _CLASSES: Final = {

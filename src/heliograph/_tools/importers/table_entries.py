@@ -9,14 +9,12 @@ import re
 import shlex
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph._tools.importers.cells import FINE_RESOLUTION_UNITS
 from heliograph._tools.importers.common_names import qualified_name_of
-
-if TYPE_CHECKING:
-    from heliograph._tools.importers.headings import Role
-    from heliograph.modboss._object_types import ObjectType
+from heliograph.modboss._object_types import ObjectType
+lazy from heliograph._tools.importers.headings import Role
 
 UNTYPED_ASSUMPTION: Final = "where the table has no type, numbers are unsigned"
 

@@ -6,15 +6,14 @@ from __future__ import annotations
 import itertools
 import math
 import re
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.modboss._engine.retrying import DEFAULT_RETRY
 from heliograph.modboss.errors import DeviceError, SchemaError
 from heliograph.modboss.faults import UnreachableError
-
-if TYPE_CHECKING:
-    from heliograph._tools.importers.proposed_device_file import Proposal
-    from heliograph.modboss._device import AsyncDevice
+lazy from heliograph._tools.importers.proposed_device_file import Proposal
+lazy from heliograph.modboss._device import AsyncDevice
+lazy from heliograph.modboss._operations import aread
 
 _MAX_PROBED_VALUES: Final = 16
 """Maximum number of values read for each combination of options."""
@@ -124,8 +123,6 @@ async def _score_reading(
     proposal: Proposal, options: dict[str, Any], names: list[str], device: AsyncDevice[Any]
 ) -> _Score:
     """Read the named values with these options, and score them."""
-    from heliograph.modboss._operations import aread
-
     try:
         schema = proposal.schema(**options)
     except SchemaError:  # an address is below `first_address`

@@ -12,7 +12,7 @@ from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, replace
 from itertools import chain
 from math import isclose
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph._tools.plausibility.growth import Flow
 from heliograph._tools.plausibility.map_changes import (
@@ -44,9 +44,7 @@ from heliograph._tools.plausibility.rules import (
     Verdict,
     evaluate_rules,
 )
-
-if TYPE_CHECKING:
-    from heliograph.modboss._schemas.mapping import Mapping
+lazy from heliograph.modboss._schemas.mapping import Mapping
 
 
 @dataclass(frozen=True, slots=True)

@@ -6,16 +6,14 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator
 from collections.abc import Mapping as MappingOf
 from math import log10
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from heliograph._tools.plausibility.growth import Flow
 from heliograph._tools.plausibility.map_changes import UnsignedRange, number_range, unsigned_range
 from heliograph.modboss._object_types import REGISTERS
 from heliograph.modboss.profiles._classification import classify, standard_names, to_snake_case
 from heliograph.modboss.profiles._vocabulary import QUANTITIES, UNIT_CONVERSIONS, Meaning, meaning
-
-if TYPE_CHECKING:
-    from heliograph.modboss._schemas.mapping import Mapping
+lazy from heliograph.modboss._schemas.mapping import Mapping
 
 _UNDECLARED_UNIT_FACTORS: Final[dict[str, tuple[float, ...]]] = {
     "W": (1, 1e3, 1e6),

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from collections.abc import Mapping as MappingOf
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph._tools.plausibility.checks import (
     REASON_FROZEN,
@@ -20,10 +20,8 @@ from heliograph._tools.plausibility.growth import HUGE_POWER_W, Growth
 from heliograph._tools.plausibility.map_changes import Change, inverse_scale_change
 from heliograph._tools.plausibility.rules import Verdict
 from heliograph.modboss.errors import DeviceError
-
-if TYPE_CHECKING:
-    from heliograph.modboss._device import AsyncDevice
-    from heliograph.modboss._schemas.mapping import Mapping
+lazy from heliograph.modboss._device import AsyncDevice
+lazy from heliograph.modboss._schemas.mapping import Mapping
 
 _CONFIRMING_READINGS: Final = 3
 """Consecutive implausible readings required for a warning, and plausible ones to clear it. The

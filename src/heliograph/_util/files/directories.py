@@ -5,10 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from fnmatch import fnmatchcase
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from pathlib import Path
+from typing import Final
+lazy from pathlib import Path
 
 _DEPENDENCIES_AND_CACHES: Final = frozenset({"__pycache__", "node_modules", "site-packages"})
 _BUILD_OUTPUT: Final = frozenset({"build", "dist"})

@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import Telemetry
 from heliograph._util.files import yaml_tree
@@ -27,9 +27,13 @@ from heliograph._util.files.scalar_shapes import (
 from heliograph._util.files.shapes import Either, Key, ListOf, MapOf, Record, check_file
 from heliograph._util.hosts import split_address
 from heliograph.catalog.errors import ConfigError
-
-if TYPE_CHECKING:
-    from heliograph.beam import Node
+lazy from heliograph.apps._beam.span_options import check_span_options
+lazy from heliograph.beam import BeamError, Node, connect
+lazy from heliograph.beam._catalogs import read, select
+lazy from heliograph.beam._distribution.cookies import find_cookie
+lazy from heliograph.catalog import CatalogError, PatternError
+lazy from heliograph.otel import ConfigurationError
+lazy from heliograph.otel._settings.configuration import Options, resolve_settings
 
 
 class _TextOrFlag(Either):
@@ -221,10 +225,6 @@ class NodeConfig:
             PatternError: `events` or `names` refers to an undeclared event.
             OSError: A certificate can't be read.
         """
-        from heliograph.apps._beam.span_options import check_span_options
-        from heliograph.beam._catalogs import read, select
-        from heliograph.beam._distribution.cookies import find_cookie
-
         find_cookie(self.cookie_file)
         self.context()
         if self.catalogs is not None:
@@ -268,8 +268,6 @@ def open_config(
         config: The node's settings.
         telemetry: The dispatcher on which to emit the node's events.
     """
-    from heliograph.beam import connect
-
     return connect(
         config.name,
         cookie_file=config.cookie_file,
@@ -308,11 +306,6 @@ def find_errors(config: ExportConfig, *, strict: bool = False) -> list[str]:
         config: The configuration to check, without connecting to anything.
         strict: Whether an invalid OTEL_* environment variable is an error instead of a warning.
     """
-    from heliograph.beam import BeamError
-    from heliograph.catalog import CatalogError, PatternError
-    from heliograph.otel import ConfigurationError
-    from heliograph.otel._settings.configuration import Options, resolve_settings
-
     errors = []
     for node in config.nodes.values():
         try:

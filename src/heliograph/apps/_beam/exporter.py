@@ -7,15 +7,13 @@ import asyncio
 import logging
 from contextlib import AsyncExitStack
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.hosts import format_address, split_address
 from heliograph.apps._beam.config import ExportConfig, find_errors, load
 from heliograph.apps._http.health import HealthServer
 from heliograph.catalog.errors import ConfigError
-
-if TYPE_CHECKING:
-    from heliograph.apps._beam.observed_node import ObservedNode
+lazy from heliograph.apps._beam.observed_node import ObservedNode
 
 _log: Final = logging.getLogger("heliograph.beam")
 
@@ -119,9 +117,6 @@ class Exporter:
                 del self._nodes[name]
         for name, node_config in config.nodes.items():
             if name not in self._nodes:
-                # Imported lazily because it takes 1 MiB, and most gateways observe no nodes.
-                from heliograph.apps._beam.observed_node import ObservedNode
-
                 directory = None if config.disk_buffer is None else config.disk_buffer / name
                 node = ObservedNode(node_config, config.endpoint, config.otlp, directory)
                 task = asyncio.create_task(self._run_node(node), name=name)

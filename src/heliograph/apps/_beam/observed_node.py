@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import quote
 
 from heliograph import Telemetry, otel
@@ -31,10 +31,8 @@ from heliograph.catalog import Catalog, CatalogError, PatternError
 from heliograph.metrics._aggregate import attached_to
 from heliograph.otel._settings.configuration import Options, resolve_settings, sdk_exporter_names
 from heliograph.otel._settings.variable_parsing import Environment
-
-if TYPE_CHECKING:
-    from heliograph.beam import Observation
-    from heliograph.otel import Bridge
+lazy from heliograph.beam import Observation
+lazy from heliograph.otel import Bridge
 
 _log: Final = logging.getLogger("heliograph.beam")
 

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.apps._demo.observations import (
     POLL_INTERVAL_S,
@@ -13,9 +13,7 @@ from heliograph.apps._demo.observations import (
     Observations,
     short_name,
 )
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect._intake import Refusal
+lazy from heliograph.apps.collect._intake import Refusal
 
 _MAX_FAILOVER_S: Final = max(3 * POLL_INTERVAL_S, 5.0)
 _MAX_LISTED_REJECTIONS: Final = 3

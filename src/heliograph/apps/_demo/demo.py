@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import AsyncExitStack, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.apps._demo import event_counts
 from heliograph.apps._demo.checks import checks
@@ -26,9 +26,8 @@ from heliograph.apps._demo.simulated_devices import DEVICES, FILE
 from heliograph.apps._free_ports import reserve_ports
 from heliograph.apps.collect import BusyError, Receiver
 from heliograph.web._page.generated_token import load_token
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect import Batch
+lazy from heliograph.apps.collect import Batch
+lazy from heliograph.catalog import load
 
 NAMES: Final = tuple(f"g{number}@127.0.0.1" for number in (1, 2, 3))
 
@@ -405,8 +404,6 @@ class Demo:
 
     def entries(self) -> dict[str, dict[str, int]]:
         """Return the event counts of all gateways, grouped by catalog."""
-        from heliograph.catalog import load
-
         catalog = load("gateway", "heliograph", "modboss", "partisan")
         by_catalog: dict[str, dict[str, int]] = {
             document.name: {} for document in catalog.documents

@@ -6,15 +6,13 @@ from __future__ import annotations
 from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.apps.collect._model import Point
 from heliograph.apps.collect._terminal_text import Line
 from heliograph.apps.collect._traces import Trace
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect import Metric
-    from heliograph.apps.collect._intake import Refusal
+lazy from heliograph.apps.collect import Metric
+lazy from heliograph.apps.collect._intake import Refusal
 
 POLL_INTERVAL_S: Final = 0.5
 """The polling interval for each device, in seconds."""

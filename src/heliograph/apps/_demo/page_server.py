@@ -3,15 +3,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
 from heliograph.apps._http.asgi_server import HttpServer
 from heliograph.apps._http.path_token import protect_page
 from heliograph.web._page.generated_token import GeneratedToken, load_token
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect._receiver import Address
-    from heliograph.web._routes import Routes
+lazy from heliograph.apps.collect._receiver import Address
+lazy from heliograph.web._routes import Routes
 
 
 class WebServer:

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.apps._demo.observations import (
     Broadcast,
@@ -17,9 +17,7 @@ from heliograph.apps._demo.observations import (
 from heliograph.apps.collect._model import NumberPoint
 from heliograph.apps.collect._terminal_text import log_line
 from heliograph.apps.collect._traces import FlushDelays, Trace, Traces
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect import Batch, Metric, Span
+lazy from heliograph.apps.collect import Batch, Metric, Span
 
 _HIDDEN_EVENT_PREFIXES: Final = (
     "partisan.socket.",

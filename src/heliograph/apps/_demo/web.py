@@ -14,7 +14,7 @@ from collections.abc import Callable
 from contextlib import AsyncExitStack, closing
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from urllib.parse import urlencode
 
 from heliograph.apps._demo.checks import checks, summarize_checks
@@ -23,10 +23,7 @@ from heliograph.apps._demo.page_server import WebServer
 from heliograph.apps._http.path_token import announce_page
 from heliograph.apps.gateway._page.gateway_page import files
 from heliograph.web._routes import HEADERS, Response, Routes, WebRequest
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect._receiver import Address
-
+lazy from heliograph.apps.collect._receiver import Address
 
 _PROXY_TIMEOUT_S: Final = 10.0
 _LINGER_S: Final = 3.0

@@ -9,15 +9,13 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.apps._http.asgi_server import respond
 from heliograph.web._asgi import Application, AsgiApplication
 from heliograph.web._page.token_auth import require_token
-
-if TYPE_CHECKING:
-    from heliograph.web._page.generated_token import GeneratedToken
-    from heliograph.web._routes import Routes
+lazy from heliograph.web._page.generated_token import GeneratedToken
+lazy from heliograph.web._routes import Routes
 
 _INVALID_LINK_MESSAGE: Final = (
     b"Invalid link. Open the one that the command printed, or remove the path to log in.\n"

@@ -4,10 +4,9 @@
 from __future__ import annotations
 
 import zlib
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from heliograph.apps._http.asgi_server import Receive
+lazy from heliograph.apps._http.asgi_server import Receive
 
 MAX_BODY: Final = 20 * 2**20
 """Maximum request size in bytes, compressed or not. The OpenTelemetry Collector uses the same."""

@@ -11,7 +11,7 @@ import base64
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal, TypeAlias, TypeVar
 
 from google.protobuf import json_format
 from google.protobuf.message import DecodeError
@@ -28,6 +28,9 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceResponse,
 )
 from opentelemetry.proto.metrics.v1 import metrics_pb2
+lazy from opentelemetry.proto.common.v1 import common_pb2
+lazy from opentelemetry.proto.logs.v1 import logs_pb2
+lazy from opentelemetry.proto.trace.v1 import trace_pb2
 
 from heliograph.apps.collect._model import (
     Batch,
@@ -50,13 +53,8 @@ from heliograph.apps.collect._model import (
 )
 from heliograph.apps.collect.errors import MalformedError
 
-if TYPE_CHECKING:
-    from opentelemetry.proto.common.v1 import common_pb2
-    from opentelemetry.proto.logs.v1 import logs_pb2
-    from opentelemetry.proto.trace.v1 import trace_pb2
-
-    Item = TypeVar("Item")
-    Name = TypeVar("Name", bound=str)
+Item = TypeVar("Item")
+Name = TypeVar("Name", bound=str)
 
 Encoding: TypeAlias = Literal["protobuf", "json"]
 

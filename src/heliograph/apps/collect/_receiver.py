@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Self
+from typing import Final, Self
 
 from heliograph._util.hosts import format_address, is_host, is_loopback, split_address
 from heliograph._util.public_classes import set_module
@@ -13,9 +13,7 @@ from heliograph.apps.collect._bodies import MAX_BODY
 from heliograph.apps.collect._http_server import Origins, OtlpHttpServer
 from heliograph.apps.collect._intake import Intake
 from heliograph.apps.collect._model import Batch
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect._grpc_server import OtlpGrpcServer
+lazy from heliograph.apps.collect._grpc_server import OtlpGrpcServer
 
 HTTP_PORT: Final = 4318
 """The default OTLP/HTTP port."""

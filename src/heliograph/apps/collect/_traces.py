@@ -11,11 +11,9 @@ from __future__ import annotations
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from heliograph.apps.collect._model import Span
-
+from heliograph.apps.collect._model import Span
 
 _MAX_INDENT_CHARS: Final = 3 * 32
 """Limits the indentation, because a chain of jobs may be thousands of levels deep."""

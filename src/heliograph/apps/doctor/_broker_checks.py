@@ -11,14 +11,14 @@ import secrets
 import socket
 import ssl
 import time
-from typing import TYPE_CHECKING
 
 from heliograph._util.hosts import explain_tls_error
 from heliograph.apps.doctor._findings import Finding, format_elapsed, one_line
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway import GatewayConfig
-    from heliograph.apps.gateway._config.gateway_config import Mqtt
+lazy from heliograph.apps.gateway import GatewayConfig
+lazy from heliograph.apps.gateway._config.gateway_config import Mqtt
+lazy from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection
+lazy from heliograph.apps.gateway._mqtt.missed_hours import check_token
+lazy from heliograph.apps.gateway._mqtt.publisher import rejected_subscriptions_error, topics
 
 
 async def check_mqtt(config: GatewayConfig, timeout_s: float) -> list[Finding]:
@@ -34,9 +34,6 @@ async def check_mqtt(config: GatewayConfig, timeout_s: float) -> list[Finding]:
 
 async def _check_broker(config: GatewayConfig, settings: Mqtt, timeout_s: float) -> Finding:
     """Connect as the gateway does, and subscribe to its topics, but publish nothing."""
-    from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection
-    from heliograph.apps.gateway._mqtt.publisher import rejected_subscriptions_error, topics
-
     subject = f"{settings.host}:{settings.port}"
     # Use a unique client ID, because reusing the gateway's would disconnect it.
     client_id = f"heliograph-doctor-{secrets.token_hex(4)}"
@@ -88,8 +85,6 @@ def _diagnose_broker(error: Exception, started_at: float) -> tuple[str, str]:
 async def _check_home_assistant(url: str, token: str, timeout_s: float) -> Finding:
     """Verify the access token, which the gateway itself only uses after the next full hour."""
     from websockets.exceptions import WebSocketException
-
-    from heliograph.apps.gateway._mqtt.missed_hours import check_token
 
     fix = "check mqtt.home_assistant.url, and that Home Assistant is running"
     try:

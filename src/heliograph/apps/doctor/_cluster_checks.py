@@ -15,7 +15,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 import anyio
 
@@ -31,10 +31,8 @@ from heliograph.partisan._transport.tls import inspect_certificate
 from heliograph.partisan.discovery._discoverer import query_node_name
 from heliograph.partisan.errors import AuthenticationError
 from heliograph.partisan.wire import ListenAddr
-
-if TYPE_CHECKING:
-    from heliograph.apps.doctor._running_gateway import GatewayStatus
-    from heliograph.apps.gateway import GatewayConfig
+lazy from heliograph.apps.doctor._running_gateway import GatewayStatus
+lazy from heliograph.apps.gateway import GatewayConfig
 
 
 def check_state_file(config: GatewayConfig, status: GatewayStatus) -> Iterator[Finding]:

@@ -12,7 +12,7 @@ import asyncio
 import time
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._tools.plausibility import Plausibility, lasting, summaries
 from heliograph.apps.doctor._findings import Finding, format_elapsed, one_line, unchecked
@@ -32,11 +32,9 @@ from heliograph.modboss import (
 )
 from heliograph.modboss._timing import DEFAULT_TIMEOUT
 from heliograph.modboss._transports import full_url, redact_password, with_other_framing
-
-if TYPE_CHECKING:
-    from heliograph.apps.doctor._running_gateway import GatewayStatus
-    from heliograph.apps.gateway import DeviceConfig, GatewayConfig
-    from heliograph.modboss import AsyncDevice
+lazy from heliograph.apps.doctor._running_gateway import GatewayStatus
+lazy from heliograph.apps.gateway import DeviceConfig, GatewayConfig
+lazy from heliograph.modboss import AsyncDevice
 
 _GENERAL_FIX: Final = "check the device, its address, its unit ID and its device file"
 _MISSING_VALUES_FIX: Final = "compare its device file with the manual, which may count from 1"

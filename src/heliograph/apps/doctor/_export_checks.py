@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import closing
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry.sdk.metrics.export import MetricsData
 
@@ -25,11 +25,9 @@ from heliograph.otel._settings.configuration import NO_ENDPOINT
 from heliograph.store._inspection import inspect_buffer
 from heliograph.store._locations import check_free_space
 from heliograph.store._settings import SIGNALS
-
-if TYPE_CHECKING:
-    from heliograph.apps.doctor._running_gateway import GatewayStatus
-    from heliograph.apps.gateway import GatewayConfig
-    from heliograph.otel._settings.configuration import Destination, Signal
+lazy from heliograph.apps.doctor._running_gateway import GatewayStatus
+lazy from heliograph.apps.gateway import GatewayConfig
+lazy from heliograph.otel._settings.configuration import Destination, Signal
 
 # An empty payload for each signal, which collectors accept without recording anything.
 _EMPTY_PAYLOADS: Final[dict[Signal, Any]] = {

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.apps.doctor._broker_checks import check_mqtt
 from heliograph.apps.doctor._cluster_checks import check_cluster, check_state_file
@@ -15,9 +15,7 @@ from heliograph.apps.doctor._findings import Finding, unchecked
 from heliograph.apps.doctor._port_checks import check_ports
 from heliograph.apps.doctor._running_gateway import GatewayStatus, fetch_status
 from heliograph.apps.gateway._config_warnings import ineffective_settings
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway import GatewayConfig
+lazy from heliograph.apps.gateway import GatewayConfig
 
 # Checks run concurrently so that a hundred unreachable devices don't take minutes.
 _MAX_CONCURRENT_CHECKS: Final = 32

@@ -7,16 +7,14 @@ import errno
 import socket
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.hosts import split_address
 from heliograph.apps.doctor._findings import Finding, unchecked
 from heliograph.apps.doctor._running_gateway import GatewayStatus
 from heliograph.apps.gateway._cluster.fingerprints import Listener, list_listeners
 from heliograph.erlang.errors import reason_of
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway import GatewayConfig
+lazy from heliograph.apps.gateway import GatewayConfig
 
 _NO_SUCH_ADDRESS: Final = frozenset({errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT})
 

@@ -9,13 +9,11 @@ from collections.abc import Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
 from http.client import HTTPConnection, HTTPException
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph._util.hosts import reachable, split_address
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway import GatewayConfig
-    from heliograph.apps.gateway._cluster.fingerprints import DeviceFingerprint
+lazy from heliograph.apps.gateway import GatewayConfig
+lazy from heliograph.apps.gateway._cluster.fingerprints import DeviceFingerprint
 
 # Large enough for the status of 20,000 devices.
 _MAX_STATUS_BYTES: Final = 16 << 20

@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import combinations
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph import modboss
 from heliograph._util.hosts import is_loopback, split_address
@@ -32,9 +32,7 @@ from heliograph.apps.gateway._meter_registers import meter
 from heliograph.apps.gateway._state_files import find_orphaned_state
 from heliograph.modboss._object_types import REGISTERS
 from heliograph.modboss._schemas.combined_values import CombinedCodec
-
-if TYPE_CHECKING:
-    from heliograph.modboss import Mapping
+lazy from heliograph.modboss import Mapping
 
 _IMPLAUSIBLE_TIMEOUT_S: Final = 100.0
 """A response timeout of at least this many seconds was probably meant as milliseconds."""

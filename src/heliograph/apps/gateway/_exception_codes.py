@@ -6,7 +6,7 @@ See MODBUS Application Protocol V1.1b3, section 7.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
 
 from heliograph.modboss import (
     ExceptionReplyError,
@@ -15,9 +15,7 @@ from heliograph.modboss import (
     VerifyError,
     WriteMismatchError,
 )
-
-if TYPE_CHECKING:
-    from heliograph.modboss import DeviceError
+lazy from heliograph.modboss import DeviceError
 
 ILLEGAL_FUNCTION: Final = 1
 ILLEGAL_ADDRESS: Final = 2

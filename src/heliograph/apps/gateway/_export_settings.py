@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import unquote
 
 from heliograph._util.files.problems import FileProblem
@@ -23,10 +23,16 @@ from heliograph.catalog._find import load_installed
 from heliograph.modboss.profiles.hardware import instead
 from heliograph.store import Store
 from heliograph.store._settings import SIGNALS
-
-if TYPE_CHECKING:
-    from heliograph.otel import Bridge
-    from heliograph.otel._settings.configuration import Settings
+lazy from heliograph import otel
+lazy from heliograph.otel import Bridge, ConfigurationError, TailSampling
+lazy from heliograph.otel._settings.configuration import (
+    Options,
+    Settings,
+    resolve_settings,
+    sdk_exporter_names,
+)
+lazy from heliograph.otel._settings.sdk_exporters import find_installed
+lazy from heliograph.otel._settings.variable_parsing import Environment
 
 _DEFAULT_SERVICE_NAME: Final = "heliograph-gateway"
 _ENDPOINT_ENV_VARS: Final = tuple(
@@ -47,10 +53,6 @@ def _named_exporters() -> dict[str, list[str]]:
     """Return the installed SDK exporters that `OTEL_*_EXPORTER` names, by signal."""
     if not any(os.environ.get(f"OTEL_{signal.upper()}_EXPORTER") for signal in SIGNALS):
         return {}  # a gateway without an export doesn't import OpenTelemetry
-    from heliograph.otel._settings.configuration import sdk_exporter_names
-    from heliograph.otel._settings.sdk_exporters import find_installed
-    from heliograph.otel._settings.variable_parsing import Environment
-
     exporters: dict[str, list[str]] = {}
     for signal in SIGNALS:
         for name in sdk_exporter_names(signal, Environment()):
@@ -96,8 +98,6 @@ def _options(config: GatewayConfig) -> dict[str, Any]:
             options[name] = getattr(otlp, name)
         options["staleness_markers"] = otlp.staleness_markers
         if otlp.quiet_spans:
-            from heliograph.otel import TailSampling
-
             options["tail_sampling"] = TailSampling(quiet_spans=otlp.quiet_spans)
     elif not _has_collector(config) and (exporters := _named_exporters()):
         options["signals"] = list(exporters)
@@ -129,9 +129,6 @@ def settings(config: GatewayConfig, *, strict: bool = True) -> Settings:
     Raises:
         ConfigError: A setting is invalid.
     """
-    from heliograph.otel import ConfigurationError
-    from heliograph.otel._settings.configuration import Options, resolve_settings
-
     try:
         return resolve_settings(Options(**_options(config)), strict=strict)
     except ConfigurationError as error:
@@ -150,8 +147,6 @@ def check_export(config: GatewayConfig) -> None:
 
 def export(config: GatewayConfig) -> Bridge:
     """Start the export."""
-    from heliograph import otel
-
     installed = Catalog(load_installed())  # unlike `load()`, this ignores the working directory
     catalog = with_tags(without_client_spans(without_attempts(installed)), config.tags)
     if config.handlers is not None and instead in config.handlers:

@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import Any, Final, Literal
 
 from heliograph._util.public_classes import set_module
 from heliograph.apps._beam import Exporter
@@ -51,12 +51,10 @@ from heliograph.apps.gateway._writes.set_points import SetPoints
 from heliograph.catalog import ConfigError
 from heliograph.poller import Poller
 from heliograph.process import add_process_measurements
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._mqtt.publisher import Publisher
-    from heliograph.apps.gateway._page.gateway_page import GatewayPage
-    from heliograph.catalog import Attachment
-    from heliograph.otel import Bridge, FlushResult
+lazy from heliograph.apps.gateway._mqtt.publisher import Publisher
+lazy from heliograph.apps.gateway._page.gateway_page import GatewayPage
+lazy from heliograph.catalog import Attachment
+lazy from heliograph.otel import Bridge, FlushResult
 
 Move = Literal["start", "share", "reload", "stop"]
 
@@ -250,8 +248,6 @@ class Gateway:
         stack.push_async_callback(self._commands.close)
         await self._served.configure(config.devices)
         if config.mqtt is not None:
-            from heliograph.apps.gateway._mqtt.publisher import Publisher
-
             self._publisher = Publisher(
                 config.mqtt,
                 lambda: self.config,
@@ -275,9 +271,6 @@ class Gateway:
         if self._page is None:
             if page is None:
                 return
-            # Imported lazily, because it is slow to load and few gateways in a fleet need it.
-            from heliograph.apps.gateway._page.gateway_page import GatewayPage
-
             self._page = GatewayPage(self._page_state)
         await self._page.configure(page)
 

@@ -13,6 +13,8 @@ from typing import Any, Final, NamedTuple, TypeAlias
 from heliograph.modboss import ModbossError
 from heliograph.modboss.profiles import named_schema
 from heliograph.modboss.profiles._vocabulary import QUANTITIES, UNIT_CONVERSIONS, meaning
+lazy from heliograph.modboss.sunspec._models import model
+lazy from heliograph.modboss.sunspec._point_names import METER
 
 METERS: Final = ("eastron/sdm630", "carlo-gavazzi/em24-ethernet", "sunspec/213")
 """The meters that can be emulated. The last is SunSpec's three-phase floating-point model."""
@@ -245,10 +247,6 @@ def meter(kind: str, device: str) -> Meter:
 
 def _sunspec(serial: str) -> Meter:
     """Build a chain of models 1 and 213 (SunSpec Information Model Specification, chapter 6)."""
-    # Imported lazily, because the models cost time and memory and most gateways don't need them.
-    from heliograph.modboss.sunspec._models import model
-    from heliograph.modboss.sunspec._point_names import METER
-
     common_model = [
         1,  # the model ID
         66,  # its length

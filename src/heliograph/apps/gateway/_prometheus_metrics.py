@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+lazy from opentelemetry.sdk.resources import Resource
+
 from heliograph import Telemetry
 from heliograph.apps.gateway._tags import with_tags
 from heliograph.catalog import Catalog
@@ -36,8 +38,6 @@ class PrometheusMetrics:
         tags: Sequence[str] = (),
         telemetry: Telemetry | None = None,
     ) -> None:
-        from opentelemetry.sdk.resources import Resource
-
         service_attributes = {} if service is None else {"service.name": service}
         resource = Resource.create({**service_attributes, "service.instance.id": instance})
         self._target = target_info(resource.attributes, "The gateway")

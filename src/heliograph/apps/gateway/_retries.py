@@ -3,12 +3,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.modboss import RetryPolicy, is_transient
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._config.gateway_config import DeviceConfig
+lazy from heliograph.apps.gateway._config.gateway_config import DeviceConfig
 
 _RETRY_DELAY_S: Final = 0.05
 

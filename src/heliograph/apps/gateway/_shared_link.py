@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
 from heliograph.apps.gateway._exception_codes import (
     BUSY,
@@ -40,11 +40,9 @@ from heliograph.modboss import (
 from heliograph.modboss._link import Terms
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.scheduler import Job, polling_task
-
-if TYPE_CHECKING:
-    from heliograph.modboss import AsyncDevice, Unit
-    from heliograph.modboss._links.request_queue import Request
-    from heliograph.modboss._object_types import ObjectType
+lazy from heliograph.modboss import AsyncDevice, Unit
+lazy from heliograph.modboss._links.request_queue import Request
+lazy from heliograph.modboss._object_types import ObjectType
 
 Source: TypeAlias = Literal["memory", "joined", "request"]
 """The source of a response: the cache, another client's request, or a dedicated request."""

@@ -12,10 +12,11 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
 from itertools import count
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 from anyio.abc import SocketAttribute
+lazy from anyio.abc import ByteStream
 
 from heliograph._util.forks.sockets import close_in_children
 from heliograph._util.hosts import explain_tls_error
@@ -36,12 +37,8 @@ from heliograph.beam.errors import BeamError, RefusedError, RemoteCallError, Unr
 from heliograph.erlang import Atom, FrameReader, Reference, Term
 from heliograph.erlang._text import format_term
 from heliograph.erlang.errors import DecodeError, FrameError, reason_of
-
-if TYPE_CHECKING:
-    from anyio.abc import ByteStream
-
-    from heliograph.beam._connection_interface import RelayCallback
-    from heliograph.beam._distribution.cookies import Cookie
+lazy from heliograph.beam._connection_interface import RelayCallback
+lazy from heliograph.beam._distribution.cookies import Cookie
 
 __all__ = ["Link", "open_link"]
 

@@ -13,13 +13,11 @@ from collections.abc import Generator
 from dataclasses import dataclass
 from struct import Struct
 from struct import error as StructError  # noqa: N812 - a class with a lowercase name
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.beam.errors import RefusedError, UnreachableError
 from heliograph.erlang import Atom, Pid, Reference, Term, decode_next, encode, frame
-
-if TYPE_CHECKING:
-    from heliograph.beam._distribution.cookies import Cookie
+lazy from heliograph.beam._distribution.cookies import Cookie
 
 __all__ = [
     "EPMD_PORT",

@@ -21,13 +21,12 @@ from functools import cache
 from importlib.machinery import ModuleSpec, PathFinder
 from importlib.metadata import EntryPoint, entry_points
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+lazy from zipfile import Path as ZipPath
+lazy from zipfile import is_zipfile
 
 from heliograph._util.distributions import distribution_name
 from heliograph._util.files.problems import FileProblem, did_you_mean
-
-if TYPE_CHECKING:
-    from zipfile import Path as ZipPath
 
 OWN: Final = "heliograph"
 """The `origin` of the built-in catalogs."""
@@ -97,9 +96,6 @@ def resolve_zip_path(path: Path) -> Path | ZipPath:
     archive = next((parent for parent in path.parents if parent.exists()), path)
     if not archive.is_file():
         return path
-    from zipfile import Path as ZipPath
-    from zipfile import is_zipfile
-
     if not is_zipfile(archive):
         return path
     inner = path.relative_to(archive).as_posix()

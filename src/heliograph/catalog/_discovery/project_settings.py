@@ -29,16 +29,15 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from stat import S_ISDIR
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph._util.files.directories import files_below
 from heliograph._util.files.problems import FileProblems, Where
 from heliograph._util.files.reading_and_writing import MAX_BYTES, parse_toml, read_bytes
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.catalog._discovery.installed_catalogs import installed, is_path
-
-if TYPE_CHECKING:
-    from heliograph._util.files.shapes import Record
+lazy from heliograph._util.files.scalar_shapes import Flag, Text
+lazy from heliograph._util.files.shapes import Key, ListOf, Record, check_values
 
 KINDS: Final = ("python", "standalone", "markdown", "weaver", "grafana", "vmui", "alerts")
 """The kinds of output that can be generated from a catalog."""
@@ -135,9 +134,6 @@ def _may_have_settings(path: Path) -> bool:
 
 def read(file: Path, table: Any) -> Project:
     """Validate a parsed `[tool.heliograph]` table, resolving paths relative to `file`."""
-    # Imported lazily because most applications run outside their project directory.
-    from heliograph._util.files.shapes import check_values
-
     problems = FileProblems()
     values = check_values(
         table, _settings_schema(), problems, Where(str(file), 0, 0, _TABLE)
@@ -156,9 +152,6 @@ def read(file: Path, table: Any) -> Project:
 
 
 def _settings_schema() -> Record:
-    from heliograph._util.files.scalar_shapes import Flag, Text
-    from heliograph._util.files.shapes import Key, ListOf, Record
-
     catalog = Record(
         "the table",
         "One catalog",

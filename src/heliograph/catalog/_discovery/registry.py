@@ -15,7 +15,8 @@ from collections.abc import Container, Iterator, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
+lazy from zipfile import Path as ZipPath
 
 from heliograph._core.declared_catalogs import imported_catalogs
 from heliograph._core.policy import declare_policy, record
@@ -29,10 +30,7 @@ from heliograph.catalog._discovery.project_settings import ProjectError, read_pr
 from heliograph.catalog._discovery.standalone_catalogs import Embedded, find_embedded
 from heliograph.catalog.errors import UnknownCatalogError
 
-if TYPE_CHECKING:
-    from zipfile import Path as ZipPath
-
-    Source: TypeAlias = Path | ZipPath | Embedded
+type Source = Path | ZipPath | Embedded
 
 CATALOGS_ENV_VAR: Final = "HELIOGRAPH_CATALOGS"
 """The environment variable that lists the application's own catalogs, separated by commas."""

@@ -13,6 +13,7 @@ from contextlib import suppress
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, TypeAlias
+lazy import ast
 
 from heliograph._core.declared_catalogs import imported_catalogs, is_catalog, is_pickled
 from heliograph._core.module_policy import CATALOG_VARIABLE
@@ -54,8 +55,6 @@ def _search_package(package: str) -> Iterator[Embedded]:
 
 
 def _read_embedded(file: Path, package: str) -> Iterator[Embedded]:
-    import ast  # slow to import
-
     # An application may have many typed modules, so its name only stands for its namesake.
     typed_marker = f"`heliograph catalog python` from the catalog {package} ".encode()
     with file.open("rb") as source:

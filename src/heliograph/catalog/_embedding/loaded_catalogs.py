@@ -11,6 +11,7 @@ from typing import Any
 from heliograph._core.declared_catalogs import loaded
 from heliograph.catalog._discovery.installed_catalogs import builtin_folder
 from heliograph.catalog._model import Document
+lazy from heliograph.catalog._embedding.embedded_catalog import serialize_embedded
 
 
 def offer_to_pickles(documents: Iterable[Document]) -> None:
@@ -23,6 +24,4 @@ def offer_to_pickles(documents: Iterable[Document]) -> None:
 
 
 def _serialize(document: Document) -> Mapping[str, Any]:
-    from heliograph.catalog._embedding.embedded_catalog import serialize_embedded  # slow to import
-
     return serialize_embedded(document, typed=True)

@@ -6,7 +6,6 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from heliograph._core.declared_catalogs import is_typed
 from heliograph._util.files.problems import (
@@ -20,10 +19,8 @@ from heliograph._util.files.problems import (
 from heliograph.catalog._discovery.registry import sources_of_namespace
 from heliograph.catalog._model import SPAN_ENDINGS, SPAN_EVENTS, Document, EventSpec, SpanSpec
 from heliograph.catalog.errors import CatalogError
-
-if TYPE_CHECKING:
-    from heliograph.catalog._discovery.registry import Source
-    from heliograph.catalog._loading.entry_rules import LoaderState
+lazy from heliograph.catalog._discovery.registry import Source
+lazy from heliograph.catalog._loading.entry_rules import LoaderState
 
 
 def _namespace_of(name: str) -> str:

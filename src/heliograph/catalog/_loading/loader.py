@@ -21,7 +21,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any
+from typing import Any
+lazy from zipfile import Path as ZipPath
 
 from heliograph._util.files.problems import FileProblem, FileProblems, StopReadingError, Where
 from heliograph._util.files.yaml_tree import Node, from_plain, parse, read
@@ -40,11 +41,7 @@ from heliograph.catalog._model import (
     MetricSpec,
 )
 from heliograph.catalog.errors import CatalogError
-
-if TYPE_CHECKING:
-    from zipfile import Path as ZipPath
-
-    from heliograph.catalog._discovery.registry import Source
+lazy from heliograph.catalog._discovery.registry import Source
 
 
 def load_document(path: str | os.PathLike[str], *, strict: bool = True) -> Document:

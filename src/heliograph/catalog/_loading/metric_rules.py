@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from itertools import pairwise
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple, TypeAlias
 
 from heliograph._util.files.problems import (
     FileProblem,
@@ -38,9 +38,7 @@ from heliograph.catalog._model import (
     UnsafeDeclaration,
 )
 from heliograph.catalog._units import conversion, is_count, same_family
-
-if TYPE_CHECKING:
-    from heliograph.catalog._loading.event_references import EventResolver
+lazy from heliograph.catalog._loading.event_references import EventResolver
 
 _Role: TypeAlias = Literal["measurement", "tag", "condition"]
 """What a metric uses a field for."""

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.files.problems import FileProblem
 from heliograph._util.files.scalar_shapes import ValidatedValue
@@ -20,9 +20,7 @@ from heliograph.catalog._discovery.registry import locate
 from heliograph.catalog._loading.entry_rules import AMBIGUOUS_FIELD_HINT, LoaderState
 from heliograph.catalog._model import Document, FieldSpec
 from heliograph.catalog.errors import CatalogError
-
-if TYPE_CHECKING:
-    from heliograph.catalog._discovery.registry import Source
+lazy from heliograph.catalog._discovery.registry import Source
 
 _FROM: Final = "from"
 

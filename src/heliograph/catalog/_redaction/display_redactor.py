@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
 
 from heliograph._secret_patterns import text as patterns
 from heliograph._secret_patterns.scanner import SecretScanner, is_secret_field, redact_text
@@ -12,13 +12,12 @@ from heliograph._secret_patterns.urls import HTTP_ROUTE, redacted_urls
 from heliograph.catalog._model import Document, EventSpec
 from heliograph.catalog._redaction.secret_routes import SecretRoutes
 
-if TYPE_CHECKING:
 
-    class Catalog(Protocol):
-        """The part of `heliograph.catalog.Catalog` that is used here. That class imports this."""
+class Catalog(Protocol):
+    """The part of `heliograph.catalog.Catalog` that is used here. That class imports this."""
 
-        documents: tuple[Document, ...]
-        events: Mapping[str, EventSpec]
+    documents: tuple[Document, ...]
+    events: Mapping[str, EventSpec]
 
 
 # The keys of a span, log record or series that hold the application's data.

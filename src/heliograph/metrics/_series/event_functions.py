@@ -31,7 +31,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from numbers import Integral, Real
 from types import FunctionType
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import EMPTY, Ok
 from heliograph._core.context import ever_bound
@@ -50,9 +50,7 @@ from heliograph.metrics._series.update_statements import (
     update_statements,
 )
 from heliograph.metrics._tag_values import STANDARD_ENUMS, key_component
-
-if TYPE_CHECKING:
-    from heliograph._core.protocols import Handler
+lazy from heliograph._core.protocols import Handler
 
 PRECHECK_ATTRIBUTE: Final = "heliograph_precheck"
 """Attribute under which an exemplar source can offer `(get_context, is_ready)`, to save a call. It

@@ -5,15 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import Any, TypeAlias
 
 from heliograph._core import spans
 from heliograph.metrics._aggregators import MAX_OTLP_INT, Aggregator, LastValue, Number
 from heliograph.metrics._definitions import Definition
 from heliograph.metrics._points import OVERFLOW, TagValue
-
-if TYPE_CHECKING:
-    from heliograph.metrics._aggregators import Name, NumberAccessors, Row
+lazy from heliograph.metrics._aggregators import Name, NumberAccessors, Row
 
 Record: TypeAlias = Callable[[float, Mapping[str, TagValue]], object]
 """Records a histogram value with the attributes of its series."""

@@ -14,7 +14,7 @@ from functools import cached_property
 from itertools import compress
 from math import isnan, nan
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from heliograph._core import spans
 from heliograph._core.context import bound
@@ -57,13 +57,11 @@ from heliograph.metrics._tag_values import (
     normalize_key,
     tags_of,
 )
-
-if TYPE_CHECKING:
-    from heliograph.metrics._aggregators import Aggregator, Number
-    from heliograph.metrics._series.forwarded_values import Record, SinkFactory
-    from heliograph.metrics._series.update_statements import Sample, Update
-    from heliograph.metrics._shared.mirror import Mirror
-    from heliograph.metrics._shared.workers import Workers
+lazy from heliograph.metrics._aggregators import Aggregator, Number
+lazy from heliograph.metrics._series.forwarded_values import Record, SinkFactory
+lazy from heliograph.metrics._series.update_statements import Sample, Update
+lazy from heliograph.metrics._shared.mirror import Mirror
+lazy from heliograph.metrics._shared.workers import Workers
 
 NumberRead: TypeAlias = tuple[Mapping[str, TagValue], int | float, Exemplar | None]
 """The attributes of a series, its current value, and an exemplar since the last read."""

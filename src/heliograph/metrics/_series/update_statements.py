@@ -6,17 +6,15 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from types import CodeType, FunctionType, MethodType
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from heliograph._core import spans
 from heliograph._util.randomness import rng
 from heliograph.metrics._aggregators import Distribution, NumberAccessors
+lazy from heliograph.metrics._aggregators import Aggregator, Hoist, Number, Row
 
-if TYPE_CHECKING:
-    from heliograph.metrics._aggregators import Aggregator, Hoist, Number, Row
-
-    Update = Callable[[list[Any], Number, Any], None]
-    Sample = Callable[[Row, Sequence[Number | None], tuple[int, int], Any], None]
+type Update = Callable[[list[Any], Number, Any], None]
+type Sample = Callable[[Row, Sequence[Number | None], tuple[int, int], Any], None]
 
 
 def updater(aggregator: Aggregator, *, shared: bool) -> Update:

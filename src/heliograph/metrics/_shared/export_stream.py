@@ -40,7 +40,7 @@ from collections.abc import Callable, Container, Mapping
 from contextlib import suppress
 from enum import Enum, auto
 from itertools import filterfalse
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph._core import spans
 from heliograph.metrics._points import TIMESTAMP_RESOLUTION_NS, is_total
@@ -52,11 +52,9 @@ from heliograph.metrics._shared.directory import (
     describe_error,
     write_stream_file,
 )
-
-if TYPE_CHECKING:
-    from heliograph.metrics._points import MetricPoints
-    from heliograph.metrics._shared.worker_totals import Totals
-    from heliograph.metrics._shared.workers import Workers
+lazy from heliograph.metrics._points import MetricPoints
+lazy from heliograph.metrics._shared.worker_totals import Totals
+lazy from heliograph.metrics._shared.workers import Workers
 
 _INSTANCE_ID: Final = "service.instance.id"
 _START_TIMEOUT_S: Final = 2.0

@@ -8,17 +8,15 @@ cells would be slower than keeping that copy.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from heliograph._core import spans
 from heliograph.metrics._definitions import Definition
 from heliograph.metrics._points import OVERFLOW, TagValue
 from heliograph.metrics._shared.exemplar_cells import EXEMPLAR_INTERVAL_NS, width_of, write_exemplar
 from heliograph.metrics._shared.metric_identity import descriptive_fields, identity_of
-
-if TYPE_CHECKING:
-    from heliograph.metrics._aggregators import Aggregator, Number, Row
-    from heliograph.metrics._shared.slot_files import Slot
+lazy from heliograph.metrics._aggregators import Aggregator, Number, Row
+lazy from heliograph.metrics._shared.slot_files import Slot
 
 
 class Mirror:

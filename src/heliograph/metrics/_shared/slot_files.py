@@ -27,16 +27,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import inf, nan
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._core import spans
 from heliograph.metrics._aggregators import assign_offsets, create_aggregator
 from heliograph.metrics._points import TagValue
 from heliograph.metrics._shared.exemplar_cells import width_of
 from heliograph.metrics._shared.metric_identity import definition_of
-
-if TYPE_CHECKING:
-    from heliograph.metrics._aggregators import Aggregator, Cells
+lazy from heliograph.metrics._aggregators import Aggregator, Cells
 
 HEADER: Final = (0.0, inf, -inf, nan)
 """The first cells of each slot. Workers of earlier versions read these neutral values for a series

@@ -13,7 +13,7 @@ from itertools import accumulate
 from math import isnan
 from operator import attrgetter, itemgetter
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from heliograph._core import spans
 from heliograph.metrics._aggregators import (
@@ -40,9 +40,7 @@ from heliograph.metrics._shared.merged_versions import merge_key, merge_versions
 from heliograph.metrics._shared.metric_identity import definition_of
 from heliograph.metrics._shared.slot_files import RowLine, SlotSeries, TableLine, corruption_error
 from heliograph.metrics._tag_values import as_text
-
-if TYPE_CHECKING:
-    from heliograph.metrics._shared.directory import SharedDirectory
+lazy from heliograph.metrics._shared.directory import SharedDirectory
 
 _MAX_EXEMPLAR_AGE_NS: Final = 600 * 10**9
 """Older exemplars are omitted, because their traces are unlikely to be of interest."""

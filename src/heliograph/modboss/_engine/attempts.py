@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Coroutine, Generator
 from collections.abc import Mapping as MappingOf
 from contextlib import nullcontext
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from heliograph import EMPTY, Error, Ok
 from heliograph.modboss._engine.operation_events import Origin, build_request_metadata
@@ -25,11 +25,9 @@ from heliograph.modboss.events import (
     ReadCallbackHandle,
     WriteCallbackHandle,
 )
-
-if TYPE_CHECKING:
-    from heliograph.modboss._engine.batches import Batch
-    from heliograph.modboss._engine.operation_options import Options
-    from heliograph.modboss._object_types import ObjectType
+lazy from heliograph.modboss._engine.batches import Batch
+lazy from heliograph.modboss._engine.operation_options import Options
+lazy from heliograph.modboss._object_types import ObjectType
 
 Effect: TypeAlias = "tuple[ObjectType, int, Any] | float"
 Steps: TypeAlias = Generator[Effect, Any, Any]

@@ -9,14 +9,12 @@ from collections.abc import Mapping as MappingOf
 from functools import lru_cache
 from itertools import chain
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from heliograph.modboss._object_types import REGISTERS
 from heliograph.modboss.codecs._bits import Raw
-
-if TYPE_CHECKING:
-    from heliograph.modboss._engine.batches import Batch
-    from heliograph.modboss._schemas.mapping import Mapping
+lazy from heliograph.modboss._engine.batches import Batch
+lazy from heliograph.modboss._schemas.mapping import Mapping
 
 _CompiledStruct: TypeAlias = "tuple[Callable[..., bytes], Callable[[bytes], tuple[Any, ...]]]"
 

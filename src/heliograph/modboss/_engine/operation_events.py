@@ -8,12 +8,11 @@ than building one. The per-call values (the context and the attempt limit) are s
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any, Protocol
 
-if TYPE_CHECKING:
-    from heliograph.modboss._engine.batches import Batch
-    from heliograph.modboss._engine.plan_cache import PlanCache
-    from heliograph.modboss._object_types import ObjectType
+lazy from heliograph.modboss._engine.batches import Batch
+lazy from heliograph.modboss._engine.plan_cache import PlanCache
+lazy from heliograph.modboss._object_types import ObjectType
 
 
 class Origin(Protocol):

@@ -5,17 +5,15 @@ from __future__ import annotations
 
 from collections.abc import Mapping as MappingOf
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Literal, NoReturn, TypeAlias
+from typing import Any, Literal, NoReturn, TypeAlias
 
 from heliograph import EMPTY
 from heliograph.modboss._engine.refusals import Refusals
 from heliograph.modboss._engine.retrying import RetryPolicy
 from heliograph.modboss._object_types import OBJECT_TYPES, ObjectType
 from heliograph.modboss.errors import OptionError, shown
-
-if TYPE_CHECKING:
-    from heliograph.modboss._engine.operation_events import Origin
-    from heliograph.modboss._schemas.impossible_values import ImpossibleValueFilter
+lazy from heliograph.modboss._engine.operation_events import Origin
+lazy from heliograph.modboss._schemas.impossible_values import ImpossibleValueFilter
 
 MaxGap: TypeAlias = int | MappingOf[ObjectType, int] | Sequence[tuple[ObjectType, int]] | None
 """The maximum length of a bridged gap, overall or by object type."""

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Mapping as MappingOf
 from collections.abc import Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from heliograph.modboss._engine.batches import NO_FENCES, SafeAddresses, plan
 from heliograph.modboss._engine.decoding import Decoder
@@ -21,14 +21,12 @@ from heliograph.modboss.errors import (
     NotWritableError,
     unknown_names,
 )
-
-if TYPE_CHECKING:
-    from heliograph.modboss._engine.batches import Batch, Fences
-    from heliograph.modboss._engine.operation_events import Prepared
-    from heliograph.modboss._engine.operation_options import Gaps
-    from heliograph.modboss._schemas.mapping import Mapping
-    from heliograph.modboss._schemas.schema import Schema
-    from heliograph.modboss.codecs._base import Encoder
+lazy from heliograph.modboss._engine.batches import Batch, Fences
+lazy from heliograph.modboss._engine.operation_events import Prepared
+lazy from heliograph.modboss._engine.operation_options import Gaps
+lazy from heliograph.modboss._schemas.mapping import Mapping
+lazy from heliograph.modboss._schemas.schema import Schema
+lazy from heliograph.modboss.codecs._base import Encoder
 
 # Above this many names, hashing them costs more than an extra cache lookup by identity.
 IDENTITY_LOOKUP_THRESHOLD: Final = 32

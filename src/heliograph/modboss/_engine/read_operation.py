@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Generator, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import EMPTY, Error, Ok
 from heliograph.modboss._engine.attempts import (
@@ -43,10 +43,8 @@ from heliograph.modboss.errors import (
     shown,
 )
 from heliograph.modboss.events import READ, READ_CALLBACK, VALUE_UNDECODED
-
-if TYPE_CHECKING:
-    from heliograph.modboss._engine.operation_options import Gaps, Options
-    from heliograph.modboss._schemas.schema import Schema
+lazy from heliograph.modboss._engine.operation_options import Gaps, Options
+lazy from heliograph.modboss._schemas.schema import Schema
 
 _NOT_REQUESTED: Final = object()
 

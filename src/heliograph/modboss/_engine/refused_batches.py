@@ -5,16 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Generator, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.modboss._engine.batches import Batch, batch_of
 from heliograph.modboss.errors import NO_RESPONSE_REASONS, DeviceError
-
-if TYPE_CHECKING:
-    from heliograph.modboss._engine.attempts import Calls, Effect
-    from heliograph.modboss._engine.refusals import Operation, Refusals
-    from heliograph.modboss._schemas.mapping import Mapping
-
+lazy from heliograph.modboss._engine.attempts import Calls, Effect
+lazy from heliograph.modboss._engine.refusals import Operation, Refusals
+lazy from heliograph.modboss._schemas.mapping import Mapping
 
 _CONFIRMATION_READS: Final = 3
 """How often a suspect range is reread to confirm it, since a bad line can lose responses."""

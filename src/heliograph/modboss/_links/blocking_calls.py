@@ -6,13 +6,11 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from concurrent.futures import Executor
 
 from heliograph._util.greenlet_loop import are_threads_greenlets
 from heliograph.modboss.faults import LinkLostError
-
-if TYPE_CHECKING:
-    from concurrent.futures import Executor
 
 _GREENLET_CHECK_INTERVAL_S: Final = 1.0
 

@@ -12,12 +12,10 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from heliograph.modboss._links import function_codes as fc
-
-if TYPE_CHECKING:
-    from heliograph.modboss._transports import Framing
+lazy from heliograph.modboss._transports import Framing
 
 _MBAP_HEADER: Final = struct.Struct(">HHHB")  # transaction ID, protocol ID (0), length, unit ID
 _MAX_RTU_FRAME_BYTES: Final = 256  # older bytes that have not formed a frame are noise

@@ -3,14 +3,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 from weakref import WeakKeyDictionary
 
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.client_interface import OBJECTS
-
-if TYPE_CHECKING:
-    from heliograph.modboss._schemas.schema import Schema
+lazy from heliograph.modboss._schemas.schema import Schema
 
 _READ_FUNCTIONS: Final = {OBJECTS[function]: function for function in fc.READS}
 _MAX_ANSWERED_READS: Final = 32

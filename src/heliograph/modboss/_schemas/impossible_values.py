@@ -9,7 +9,7 @@ from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass
 from decimal import Decimal
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from heliograph import EMPTY
 from heliograph._plain import digits
@@ -17,9 +17,7 @@ from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord
 from heliograph.modboss.errors import ImpossibleValueError, shown
 from heliograph.modboss.events import VALUE_IGNORED
-
-if TYPE_CHECKING:
-    from heliograph.modboss._object_types import ObjectType
+lazy from heliograph.modboss._object_types import ObjectType
 
 _READINGS_TO_ACCEPT_LEVEL: Final = 5
 """Consecutive consistent readings after which a counter's new level is accepted."""

@@ -12,15 +12,13 @@ from collections.abc import Iterator, Sequence
 from collections.abc import Mapping as MappingOf
 from dataclasses import replace
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.modboss._object_types import READ_LIMITS, WRITE_LIMITS, ObjectType
 from heliograph.modboss._schemas.combined_values import normalize_references
 from heliograph.modboss._schemas.mapping_options import JOINING, Definition
 from heliograph.modboss._schemas.settings import Settings, limits
-
-if TYPE_CHECKING:
-    from heliograph.modboss._schemas.field import Field
+lazy from heliograph.modboss._schemas.field import Field
 
 _CODEC_DEFAULTS: Final = ("word_order", "byte_order", "missing")
 """The schema options that are defaults for its fields' codecs."""

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 from collections.abc import Mapping as MappingOf
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.modboss._schemas.combined_values import CombinedCodec, normalize_references
@@ -22,9 +22,7 @@ from heliograph.modboss.codecs._codec_lookup import CODEC_OPTIONS, Nullable, res
 from heliograph.modboss.codecs._enums_and_flags import IntegerBackedCodec
 from heliograph.modboss.codecs._numbers import Number
 from heliograph.modboss.errors import CodecOptionError, Fault, listed, shown
-
-if TYPE_CHECKING:
-    from heliograph.modboss._schemas.settings import Settings
+lazy from heliograph.modboss._schemas.settings import Settings
 
 AMBIGUOUS: Final = "ambiguous_definition"
 """The error code of an ambiguous definition."""

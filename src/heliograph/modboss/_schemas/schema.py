@@ -31,6 +31,7 @@ from heliograph.modboss._schemas.mapping_options import Definition
 from heliograph.modboss._schemas.settings import Settings
 from heliograph.modboss.codecs._base import Endian
 from heliograph.modboss.errors import Fault, SchemaError, shown, unknown_names
+lazy from heliograph.modboss._schemas.files import read
 
 _log: Final = logging.getLogger("heliograph.modboss")
 
@@ -239,8 +240,6 @@ class Schema(metaclass=_SchemaType):
             SchemaError: The file is unreadable or invalid. `.faults` lists all errors by line.
             ImportError: The file is YAML, and PyYAML is not installed.
         """
-        from heliograph.modboss._schemas.files import read
-
         device_file = read(path)
         effective_name = device_file.name if name is None else name
         return cls._from_definitions(

@@ -6,15 +6,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 from datetime import UTC, date, datetime
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.files.reading_and_writing import parse_json
 from heliograph.modboss.codecs._bits import Boolean
 from heliograph.modboss.codecs._enums_and_flags import Enumeration, IntegerBackedCodec
 from heliograph.modboss.errors import BadValueError, ModbossError
-
-if TYPE_CHECKING:
-    from heliograph.modboss._schemas.mapping import Mapping
+lazy from heliograph.modboss._schemas.mapping import Mapping
 
 _KEYWORDS: Final = {"true": True, "on": True, "false": False, "off": False, "null": None}
 

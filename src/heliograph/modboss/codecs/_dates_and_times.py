@@ -8,6 +8,7 @@ import struct
 from contextlib import suppress
 from copy import copy
 from typing import Any, Final, TypeVar
+lazy from zoneinfo import ZoneInfo
 
 from heliograph.modboss.codecs._base import Codec, Compiled, Endian, RegisterCodec
 from heliograph.modboss.codecs._numbers import IntName, integer
@@ -218,8 +219,6 @@ class Timestamp(RegisterCodec[dt.datetime]):
 
 def _parse_zone(name: Any) -> dt.tzinfo:
     """Return the time zone for an IANA name or a UTC offset."""
-    from zoneinfo import ZoneInfo
-
     with suppress(TypeError, ValueError, OSError, LookupError):
         return ZoneInfo(name)
     with suppress(TypeError, ValueError):

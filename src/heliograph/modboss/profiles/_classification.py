@@ -12,13 +12,11 @@ from collections import Counter
 from collections.abc import Collection
 from collections.abc import Mapping as MappingOf
 from itertools import takewhile
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from heliograph.modboss.profiles._vocabulary import PARTS, QUANTITIES, Meaning, meaning, usual_words
-
-if TYPE_CHECKING:
-    from heliograph.modboss._schemas.mapping import Mapping
-    from heliograph.modboss._schemas.value_types import Kind
+lazy from heliograph.modboss._schemas.mapping import Mapping
+lazy from heliograph.modboss._schemas.value_types import Kind
 
 METERED_QUANTITIES: Final = frozenset(
     {"energy", "gas", "monetary", "reactive_energy", "volume", "water"}

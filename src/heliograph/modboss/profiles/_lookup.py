@@ -7,16 +7,12 @@ import re
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
-from heliograph._util.deferred_types import defer_import
 from heliograph._util.files.problems import did_you_mean
 from heliograph._util.public_classes import set_module
-
-if TYPE_CHECKING:
-    from heliograph.modboss._schemas.schema import Schema
-else:
-    defer_import(globals(), "heliograph.modboss._schemas.schema", "Schema")
+lazy from heliograph.modboss._schemas.schema import Schema
+lazy from heliograph.modboss.sunspec import SunSpec
 
 _PROFILES_DIR: Final = Path(__file__).parent
 _NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]*/[a-z0-9][a-z0-9.-]*")
@@ -78,8 +74,6 @@ class Profile:
 
 @cache
 def _read(path: Path, name: str) -> type[Schema]:
-    from heliograph.modboss._schemas.schema import Schema
-
     return Schema.from_file(path, name=name)
 
 
@@ -141,8 +135,6 @@ def named_schema(name: str) -> type[Schema] | None:
         return None
     word = name.lower()
     if word == "sunspec":
-        from heliograph.modboss.sunspec import SunSpec
-
         return SunSpec
     if _NAME.fullmatch(word):
         return profile(word).schema

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from heliograph.modboss._link import Link
 from heliograph.modboss._links.demotion import extend_turn
@@ -23,9 +23,8 @@ from heliograph.modboss.faults import (
 )
 from heliograph.modboss.sunspec._models import Group, Point, decoded, model
 
-if TYPE_CHECKING:
-    Fetch: TypeAlias = Callable[[int, int], Awaitable[list[int]]]
-    """Reads holding registers, given a starting address and a count."""
+type Fetch = Callable[[int, int], Awaitable[list[int]]]
+"""Reads holding registers, given a starting address and a count."""
 
 UNITS: Final = (1, 126, 71, 2, 3, 240, 200)
 """Factory default unit IDs for SunSpec: 126 for SMA inverters, 71 for Kostal inverters, and 240

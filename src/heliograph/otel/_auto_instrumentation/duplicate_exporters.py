@@ -7,12 +7,10 @@ FastAPI adds them if the environment variable FASTAPI_OTEL_AUTO_CONFIGURE is tru
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.otel._process.hooks import guarded
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Destination, Signal
+lazy from heliograph.otel._settings.configuration import Destination, Signal
 
 _log: Final = logging.getLogger("heliograph.otel")
 # Exporters set these headers themselves, and they don't select a tenant or an account.

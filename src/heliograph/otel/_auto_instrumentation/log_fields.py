@@ -22,6 +22,7 @@ from heliograph.catalog._redaction.bound_rules import shared_rules
 from heliograph.catalog._redaction.lazy_values import INERT_TYPES
 from heliograph.otel._process.hooks import as_logging_frame, hook
 from heliograph.otel._recording.exceptions import span_tagged_on
+lazy from heliograph.otel._auto_instrumentation.pickled_records import patch_pickling_handlers
 
 _DEFAULT_FIELDS: Final[dict[str, Any]] = {
     "otelTraceID": "0",
@@ -83,9 +84,6 @@ def _add_fields(record: logging.LogRecord) -> None:
 @cache  # patches only once
 @hook("log_fields")
 def _patch_pickling_handlers() -> None:
-    # Imported lazily, because few applications bind objects and use these handlers.
-    from heliograph.otel._auto_instrumentation.pickled_records import patch_pickling_handlers
-
     patch_pickling_handlers()
 
 

@@ -16,6 +16,7 @@ from importlib.metadata import Distribution, distributions, entry_points
 from importlib.util import find_spec
 from types import FunctionType, ModuleType
 from typing import Any, Final
+lazy import sysconfig
 
 from heliograph._util.distributions import distribution_name, installed_version, normalize_name
 from heliograph._util.lazy_patterns import lazy_pattern
@@ -262,8 +263,6 @@ def _packages_with_entry_point(library: str) -> set[str]:
 
 def _imported_libraries() -> set[str]:
     """Return the libraries that the application's own modules import."""
-    import sysconfig  # not needed at startup
-
     library_dirs = tuple({sysconfig.get_path(name) for name in ("stdlib", "purelib", "platlib")})
     imports: dict[str, set[str]] = {}
     application_packages = {"__main__"}

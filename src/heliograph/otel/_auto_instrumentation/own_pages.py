@@ -11,14 +11,12 @@ from __future__ import annotations
 import sys
 from contextvars import ContextVar
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry.trace import get_current_span
 
 from heliograph.otel._process.hooks import guarded, hook
-
-if TYPE_CHECKING:
-    from heliograph.metrics._series.values_without_events import Record
+lazy from heliograph.metrics._series.values_without_events import Record
 
 OWN_PAGE: Final = "heliograph.own_page"
 """The attribute that marks a span as excluded."""

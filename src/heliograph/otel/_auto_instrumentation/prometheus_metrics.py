@@ -12,15 +12,15 @@ import sys
 import threading
 from collections.abc import Callable, Iterable
 from functools import cache
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 
 from heliograph._util.import_hooks import ImportHook
 from heliograph.metrics import Aggregate, MetricPoints
 from heliograph.metrics._points import Temporality, omit_on_error
 from heliograph.otel._process.hooks import guarded, is_enabled
-
-if TYPE_CHECKING:
-    from heliograph.otel._auto_instrumentation.prometheus.exporter import RegistryExporter
+lazy from heliograph.otel._auto_instrumentation.prometheus.exporter import RegistryExporter
+lazy from heliograph.otel._auto_instrumentation.prometheus.families import family_of, texts
+lazy from heliograph.otel._auto_instrumentation.prometheus.scope import PROMETHEUS_CLIENT
 
 
 class PrometheusMetrics:
@@ -84,8 +84,6 @@ class PrometheusMetrics:
         return self._exporter
 
     def _start_exporter(self) -> None:
-        from heliograph.otel._auto_instrumentation.prometheus.exporter import RegistryExporter
-
         with self._lock:
             if self._exporter is None and PrometheusMetrics.active is self:
                 self._exporter = RegistryExporter(
@@ -135,15 +133,11 @@ def prometheus_client_texts(
     `points` only includes prometheus_client metrics in multiprocess mode. `process_of` is passed to
     `family_of`.
     """
-    from heliograph.otel._auto_instrumentation.prometheus.scope import PROMETHEUS_CLIENT
-
     other_metrics = [metric for metric in points if metric.scope != PROMETHEUS_CLIENT]
     shared_metrics = [metric for metric in points if metric.scope == PROMETHEUS_CLIENT]
     exporter = _active_exporter()
     if exporter is None and not shared_metrics:
         return other_metrics, []
-
-    from heliograph.otel._auto_instrumentation.prometheus.families import family_of, texts
 
     families = []
     for metric in shared_metrics:

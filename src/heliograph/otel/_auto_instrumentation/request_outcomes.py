@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
@@ -23,9 +23,7 @@ from heliograph.catalog._mapping.exported import EXCEPTION_MESSAGE, EXCEPTION_TY
 from heliograph.catalog._model import ERROR_TYPE
 from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.otel._process.hooks import guarded
-
-if TYPE_CHECKING:
-    from heliograph.metrics._series.values_without_events import Record
+lazy from heliograph.metrics._series.values_without_events import Record
 
 _GRPC_STATUS: Final = "rpc.grpc.status_code"
 _GRPC_UNKNOWN: Final = 2

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 from functools import cache, partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.otel._auto_instrumentation.logging_routes import (
     handlers_of,
@@ -21,9 +21,7 @@ from heliograph.otel._auto_instrumentation.logging_routes import (
 from heliograph.otel._process.bridge_registry import registry
 from heliograph.otel._recording.ending_hooks import ending_hook_names
 from heliograph.otel._settings.variable_parsing import global_provider
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Signal
+lazy from heliograph.otel._settings.configuration import Signal
 
 _OTEL: Final = "opentelemetry."
 # Their filters and record factories only add fields, or silence their own messages.

@@ -14,7 +14,7 @@ import multiprocessing
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from heliograph.otel._auto_instrumentation.logging_routes import (
     all_loggers,
@@ -30,9 +30,7 @@ from heliograph.otel._auto_instrumentation.scrubber_names import (
     queued_below,
 )
 from heliograph.otel._process.spawn import exchange_scrubbers_through
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Signal
+lazy from heliograph.otel._settings.configuration import Signal
 
 _log: Final = logging.getLogger("heliograph.otel")
 _PROCESSED_SIGNALS: Final[tuple[Signal, ...]] = ("traces", "logs")

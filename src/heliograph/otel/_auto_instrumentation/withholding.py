@@ -9,13 +9,11 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.events import OTEL_DROPPED
 from heliograph.otel._auto_instrumentation.scrubbers import scrubbers
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Signal
+lazy from heliograph.otel._settings.configuration import Signal
 
 # A processor may receive a copy of a span, so spans are marked by their IDs. A mark is removed when
 # its span reaches the queue, so only open spans and those that sampling discards count here.

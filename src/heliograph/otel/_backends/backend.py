@@ -9,7 +9,7 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from contextlib import AbstractContextManager, nullcontext
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
 
 from heliograph.otel._backends.bridge_monitor import BridgeMonitor
 from heliograph.otel._backends.ticker import Ticker
@@ -18,9 +18,7 @@ from heliograph.otel._delivery.health_reports import FlushResult, Health
 from heliograph.otel._process.deadline import Deadline
 from heliograph.otel._process.forks import register_after_fork
 from heliograph.otel._settings.configuration import Signal
-
-if TYPE_CHECKING:
-    from heliograph.store import Store
+lazy from heliograph.store import Store
 
 # How often a bridge reports, and checks its open spans for expiry, if no metric collection does so.
 _REPORT_INTERVAL_S: Final = 60.0

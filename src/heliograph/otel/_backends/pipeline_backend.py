@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry.sdk.resources import SERVICE_NAME
 
@@ -32,10 +32,9 @@ from heliograph.otel._recording.attributes import AttributeLimits
 from heliograph.otel._recording.bound_fields import BoundFields
 from heliograph.otel._recording.demand import Demand
 from heliograph.otel._settings.configuration import Options, Settings, Signal
-
-if TYPE_CHECKING:
-    from heliograph.otel._auto_instrumentation.providers import LibraryExport, LibraryMetrics
-    from heliograph.store import Store
+lazy from heliograph.otel._auto_instrumentation.logging_records import LoggingRecords
+lazy from heliograph.otel._auto_instrumentation.providers import LibraryExport, LibraryMetrics
+lazy from heliograph.store import Store
 
 _loss_log: Final = LossLogger("heliograph.otel")
 
@@ -241,10 +240,6 @@ def _create_library_export(
     settings: Settings,
     options: Options,
 ) -> LibraryExport:
-    # Imported lazily, because only auto-instrumentation needs these modules.
-    from heliograph.otel._auto_instrumentation.logging_records import LoggingRecords
-    from heliograph.otel._auto_instrumentation.providers import LibraryExport
-
     bound = BoundFields(parts.catalog, options.attribute_limits, parts.omitted_values)
     records = None
     if parts.logs is not None and settings.logging_level is not None:

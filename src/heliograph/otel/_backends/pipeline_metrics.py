@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from opentelemetry.sdk.resources import SERVICE_NAME
 
@@ -27,10 +27,10 @@ from heliograph.otel._process.resource import ProcessResource, ServiceResource
 from heliograph.otel._process.worker_reports import WorkerUpkeep
 from heliograph.otel._settings.configuration import NO_ENDPOINT, Settings
 from heliograph.otel._settings.queueing import READINGS
-
-if TYPE_CHECKING:
-    from heliograph.metrics._shared.workers import Workers
-    from heliograph.otel._auto_instrumentation.providers import LibraryMetrics
+lazy from heliograph.metrics._shared import workers
+lazy from heliograph.metrics._shared.workers import Workers
+lazy from heliograph.otel._auto_instrumentation import providers
+lazy from heliograph.otel._auto_instrumentation.providers import LibraryMetrics
 
 # How soon another worker takes over exporting multiprocess metrics after the leader has died.
 _ELECTION_INTERVAL_S: Final = 1.0
@@ -62,8 +62,6 @@ class PipelineMetrics:
         if self._has_collector:
             settings.resource.share(settings.destinations["metrics"].endpoint)
         if settings.multiprocess_dir is not None:
-            from heliograph.metrics._shared import workers  # imported lazily, since it is optional
-
             service = str(settings.resource.attributes[SERVICE_NAME])
             self._workers = workers.Workers(settings.multiprocess_dir, service)
             self.resource = ServiceResource(settings.resource, self._workers)
@@ -73,8 +71,6 @@ class PipelineMetrics:
             ]
             self.aggregate = self._create_aggregate(settings, continued)
         if settings.auto_instrument:
-            from heliograph.otel._auto_instrumentation import providers  # as above
-
             self.libraries = providers.LibraryMetrics(settings)
             self.libraries.aggregate = self.aggregate
 

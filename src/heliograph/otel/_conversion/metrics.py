@@ -15,7 +15,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from threading import RLock
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from weakref import WeakSet, finalize
 
 from opentelemetry import trace
@@ -52,8 +52,7 @@ from heliograph.metrics._series.series_table import NumberRead
 from heliograph.otel._process.forks import PROCESS_INITIALIZED, restart_after_fork
 from heliograph.otel._recording.current_span import CURRENT_CONTEXT, CURRENT_SPAN, SAMPLED, SpanIds
 
-if TYPE_CHECKING:
-    _RetainedTotals = dict[object, tuple[Mapping[str, TagValue], int | float]]
+type _RetainedTotals = dict[object, tuple[Mapping[str, TagValue], int | float]]
 
 __all__ = [
     "FALLBACK_BUCKETS",

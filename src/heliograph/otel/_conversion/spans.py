@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from opentelemetry import trace
 from opentelemetry.context import Context
@@ -25,6 +25,7 @@ from opentelemetry.sdk.trace.id_generator import IdGenerator
 from opentelemetry.sdk.trace.sampling import DEFAULT_ON, Sampler
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 from opentelemetry.trace import SpanKind, Status, StatusCode
+lazy from opentelemetry.sdk.resources import Resource
 
 from heliograph import EMPTY, Error, HandlerNotFoundError, Ok, Telemetry, default
 from heliograph._core.context import bound, ever_bound
@@ -94,12 +95,8 @@ from heliograph.otel._recording.twin_spans import (
     parent_context,
 )
 from heliograph.otel._settings.open_span_limits import OpenSpanLimits
-
-if TYPE_CHECKING:
-    from opentelemetry.sdk.resources import Resource
-
-    from heliograph._core.protocols import Handler
-    from heliograph.otel._conversion.logs import EmitLog, LogBridge
+lazy from heliograph._core.protocols import Handler
+lazy from heliograph.otel._conversion.logs import EmitLog, LogBridge
 
 __all__ = ["OwnTracing", "SpanBridge"]
 

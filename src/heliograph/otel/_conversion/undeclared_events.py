@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
@@ -40,13 +40,11 @@ from heliograph.metrics._series.values_without_events import VALUE, scalars
 from heliograph.otel._process.bridge_registry import lifecycle_lock
 from heliograph.otel._recording.demand import Demand, has_sensitive_fields
 from heliograph.otel._recording.undeclared_values import AttributeNames, UndeclaredValues
-
-if TYPE_CHECKING:
-    from heliograph._core.protocols import Handler
-    from heliograph.otel._conversion.logs import LogBridge
-    from heliograph.otel._conversion.metrics import MeterBridge
-    from heliograph.otel._conversion.spans import SpanBridge
-    from heliograph.otel._settings.defined_metrics import DefinedMetrics
+lazy from heliograph._core.protocols import Handler
+lazy from heliograph.otel._conversion.logs import LogBridge
+lazy from heliograph.otel._conversion.metrics import MeterBridge
+lazy from heliograph.otel._conversion.spans import SpanBridge
+lazy from heliograph.otel._settings.defined_metrics import DefinedMetrics
 
 MAX_NAMES: Final = 200
 """The maximum number of distinct undeclared span and event names to export."""

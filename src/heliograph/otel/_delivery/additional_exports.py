@@ -8,7 +8,7 @@ even while the main destination is unreachable, and it can't hold up that destin
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.loss_logger import LossLogger
 from heliograph._util.otlp_requests import Frame, Series
@@ -27,9 +27,7 @@ from heliograph.otel._delivery.sdk_sender import SdkSender
 from heliograph.otel._settings.backoff import Backoff
 from heliograph.otel._settings.configuration import Settings, Signal
 from heliograph.otel._settings.queueing import READINGS
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.sdk_exporters import SdkExporter
+lazy from heliograph.otel._settings.sdk_exporters import SdkExporter
 
 _loss_log: Final = LossLogger("heliograph.otel")
 

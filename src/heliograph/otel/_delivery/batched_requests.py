@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from itertools import takewhile
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.otel._delivery.delivery_policy import (
     REQUEST_BUDGET_BYTES,
@@ -23,9 +23,7 @@ from heliograph.otel._delivery.protobuf import checkpoint, encode_logs, encode_s
 from heliograph.otel._delivery.transport import import_failure
 from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._recording.recorded_span import readable
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Signal
+lazy from heliograph.otel._settings.configuration import Signal
 
 # The same limit as in OpenTelemetry's exporters.
 _MAX_REQUEST_BYTES: Final = 64 * 1024 * 1024

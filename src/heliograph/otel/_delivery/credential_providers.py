@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from importlib import import_module
 from importlib.metadata import entry_points
-from typing import TYPE_CHECKING
 
 import requests
 
@@ -20,9 +19,7 @@ from heliograph.otel._delivery.http_session import SessionClient
 from heliograph.otel._delivery.http_transport import HttpExporter
 from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._settings.configuration import CREDENTIAL_PROVIDER_GROUP, Destination, Signal
-
-if TYPE_CHECKING:
-    from heliograph.otel._delivery.grpc_transport import GrpcExporter
+lazy from heliograph.otel._delivery.grpc_transport import GrpcExporter
 
 
 class AuthenticatedExporter:
@@ -64,8 +61,6 @@ class AuthenticatedExporter:
         credentials = provider()
         if destination.protocol == "grpc":
             import grpc
-
-            from heliograph.otel._delivery.grpc_transport import GrpcExporter
 
             _check_type(credentials, grpc.ChannelCredentials)
             return GrpcExporter(self._signal, destination, self._user_agent, credentials)

@@ -33,13 +33,11 @@ from collections import deque
 from enum import Enum
 from itertools import pairwise
 from math import ceil
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph._util.backoff import exponential_backoff
-
-if TYPE_CHECKING:
-    from heliograph.otel._delivery.queue_stats import QueueStats
-    from heliograph.otel._settings.backoff import Backoff
+lazy from heliograph.otel._delivery.queue_stats import QueueStats
+lazy from heliograph.otel._settings.backoff import Backoff
 
 REQUEST_BUDGET_BYTES: Final = 1024 * 1024
 """Requests stay below this size before compression, unless they consist of a single item.

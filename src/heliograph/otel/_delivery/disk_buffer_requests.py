@@ -8,7 +8,7 @@ import time
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.otel._delivery.delivery_policy import (
     Action,
@@ -19,11 +19,9 @@ from heliograph.otel._delivery.delivery_policy import (
     RequestSource,
 )
 from heliograph.otel._process.lazy_imports import import_lock
-
-if TYPE_CHECKING:
-    from heliograph.otel._delivery.export_queues import ExportSource
-    from heliograph.otel._settings.configuration import Signal
-    from heliograph.store import Store
+lazy from heliograph.otel._delivery.export_queues import ExportSource
+lazy from heliograph.otel._settings.configuration import Signal
+lazy from heliograph.store import Store
 
 
 class DiskBufferWriter:

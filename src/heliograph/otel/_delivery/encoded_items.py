@@ -5,14 +5,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.otel._delivery.delivery_policy import TARGET_PART_BYTES
 from heliograph.otel._delivery.protobuf import assemble_request, log_messages, span_messages
 from heliograph.otel._recording.recorded_span import readable
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Signal
+lazy from heliograph.otel._settings.configuration import Signal
 
 # Only a delivery extends the exit's deadline or ends backpressure, and both wait two seconds.
 _MAX_ENCODING_TIME_S: Final = 0.5

@@ -15,7 +15,10 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol
+
+lazy from opentelemetry.sdk.metrics.export import MetricsData
+lazy from opentelemetry.sdk.resources import Resource
 
 from heliograph.otel._delivery.delivery_policy import OVERSIZED_RESPONSE, ExportResult, ExportStatus
 from heliograph.otel._delivery.first_zeros import FirstZeros
@@ -23,18 +26,14 @@ from heliograph.otel._delivery.item_sizes import measure_item
 from heliograph.otel._delivery.memory_budget import MemoryBudget
 from heliograph.otel._delivery.queue_stats import QueueStats
 from heliograph.otel._delivery.staleness_markers import StalenessTracker, end_up_down_counters
+lazy from heliograph.metrics import Aggregate, MetricPoints
+lazy from heliograph.metrics._points import Temporality
+lazy from heliograph.otel._auto_instrumentation.providers import LibraryMetrics
+lazy from heliograph.otel._delivery.backpressure import Backpressure
+lazy from heliograph.otel._recording.sdk_metrics import scoped_metrics_data
+lazy from heliograph.otel._settings.queueing import Queueing
 
-if TYPE_CHECKING:
-    from opentelemetry.sdk.metrics.export import MetricsData
-    from opentelemetry.sdk.resources import Resource
-
-    from heliograph.metrics import Aggregate, MetricPoints
-    from heliograph.metrics._points import Temporality
-    from heliograph.otel._auto_instrumentation.providers import LibraryMetrics
-    from heliograph.otel._delivery.backpressure import Backpressure
-    from heliograph.otel._settings.queueing import Queueing
-
-    _Converter: TypeAlias = Callable[[Iterable[Any], Resource], "MetricBatch | MetricsData"]
+type _Converter = Callable[[Iterable[Any], Resource], "MetricBatch | MetricsData"]
 
 # How many unsent batches of final totals (see `MetricsSource`) are carried over to the next
 # collection. Older ones are dropped and counted.
@@ -450,9 +449,6 @@ class MetricsSource(MetricBatches):
         self._before_collect = before_collect
         self._library_metrics = others
         if others is not None:
-            # Only other libraries need the SDK's metrics package, which is slow to import.
-            from heliograph.otel._recording.sdk_metrics import scoped_metrics_data
-
             self._convert_sdk_metrics = scoped_metrics_data
         super().__init__(before_batch)
         if replaces:

@@ -14,7 +14,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph import Error, Ok, Telemetry
 from heliograph._util.loss_logger import LossLogger
@@ -30,9 +30,7 @@ from heliograph.otel._delivery.delivery_policy import (
 from heliograph.otel._delivery.export_thread import Reports, Sender
 from heliograph.otel._delivery.health_reports import SignalHealth
 from heliograph.otel._settings.configuration import NO_ENDPOINT, Destination, Signal
-
-if TYPE_CHECKING:
-    from heliograph.store import Store
+lazy from heliograph.store import Store
 
 _log: Final = logging.getLogger("heliograph.otel")
 _loss_log: Final = LossLogger("heliograph.otel")

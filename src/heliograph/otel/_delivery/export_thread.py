@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable
 from contextvars import Context
 from queue import Empty, SimpleQueue
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from opentelemetry import context
 
@@ -40,10 +40,8 @@ from heliograph.otel._delivery.health_reports import Status
 from heliograph.otel._process.deadline import Deadline
 from heliograph.otel._process.gevent_support import create_inbox
 from heliograph.otel._process.lazy_imports import is_importing
-
-if TYPE_CHECKING:
-    from heliograph.otel._delivery.queue_stats import QueueStats
-    from heliograph.otel._settings.configuration import Signal
+lazy from heliograph.otel._delivery.queue_stats import QueueStats
+lazy from heliograph.otel._settings.configuration import Signal
 
 _IMPORT_CHECK_INTERVAL_S: Final = 0.5
 

@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import grpc
 from google.rpc.error_details_pb2 import RetryInfo  # type: ignore[import-untyped] # has no types
@@ -20,9 +20,7 @@ from heliograph.otel._delivery.delivery_policy import OVERSIZED_RESPONSE, Export
 from heliograph.otel._delivery.otlp_messages import read_response
 from heliograph.otel._process.forks import restart_after_other_hooks
 from heliograph.otel._settings.variable_parsing import loopback_host
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Destination, Signal
+lazy from heliograph.otel._settings.configuration import Destination, Signal
 
 _METHODS: Final[Mapping[Signal, str]] = {
     "traces": "/opentelemetry.proto.collector.trace.v1.TraceService/Export",

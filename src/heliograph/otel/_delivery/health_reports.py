@@ -5,17 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Literal, Optional
+from typing import Literal, Optional
 
-from heliograph._util.deferred_types import defer_import
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord
 from heliograph.otel._settings.configuration import Signal
-
-if TYPE_CHECKING:
-    from heliograph.store import Waiting
-else:
-    defer_import(globals(), "heliograph.store", "Waiting")
+lazy from heliograph.store import Waiting
 
 Status = Literal["ok", "timed out", "failed"]
 

@@ -5,15 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from io import BytesIO
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import requests
 from urllib3 import HTTPResponse, exceptions
 
 from heliograph.otel._settings.variable_parsing import loopback_host
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Destination
+lazy from heliograph.otel._settings.configuration import Destination
 
 
 class SessionClient:

@@ -13,8 +13,9 @@ import sys
 from base64 import b64encode
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import unquote, urlsplit
+lazy from urllib.request import getproxies
 
 import certifi
 from urllib3 import PoolManager
@@ -22,9 +23,7 @@ from urllib3.util import parse_url
 
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.otel._settings.variable_parsing import loopback_host
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Destination
+lazy from heliograph.otel._settings.configuration import Destination
 
 _SCHEME_PATTERN: Final = lazy_pattern(r"\w+://")
 
@@ -57,8 +56,6 @@ def _has_proxy_settings() -> bool:
     # On Linux, only the environment has them.
     if sys.platform == "linux" and not any(name.lower().endswith("_proxy") for name in os.environ):
         return False
-    from urllib.request import getproxies  # slow to import
-
     return bool(getproxies().keys() - {"no"})
 
 

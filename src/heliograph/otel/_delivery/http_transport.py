@@ -13,10 +13,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from http import HTTPStatus
 from http.client import HTTPException, HTTPResponse, RemoteDisconnected
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from urllib3 import HTTPHeaderDict, exceptions
 from urllib3.util import parse_url
+lazy from urllib3 import BaseHTTPResponse, HTTPConnectionPool
+lazy from urllib3.connection import HTTPConnection
 
 from heliograph._util.hosts import explain_strict_verification
 from heliograph.otel._delivery.clock_check import check_clock, parse_http_date
@@ -30,13 +32,8 @@ from heliograph.otel._delivery.protobuf import format_server_message
 from heliograph.otel._process.gevent_support import update_urllib3_ssl_context
 from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._settings.variable_parsing import without_password
-
-if TYPE_CHECKING:
-    from urllib3 import BaseHTTPResponse, HTTPConnectionPool
-    from urllib3.connection import HTTPConnection
-
-    from heliograph.otel._delivery.http_session import SessionClient
-    from heliograph.otel._settings.configuration import Destination, Signal
+lazy from heliograph.otel._delivery.http_session import SessionClient
+lazy from heliograph.otel._settings.configuration import Destination, Signal
 
 _PROTOBUF_CONTENT_TYPE: Final = "application/x-protobuf"
 _PROTOBUF_CONTENT_TYPES: Final = frozenset({_PROTOBUF_CONTENT_TYPE, "application/protobuf"})

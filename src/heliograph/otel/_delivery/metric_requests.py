@@ -10,7 +10,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Mapping, Sequence
 from math import isfinite, isnan
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.otlp_requests import message, varint
 from heliograph.metrics import Definition, MetricPoints, Scope
@@ -23,9 +23,7 @@ from heliograph.otel._delivery.protobuf import (
     varint_field,
 )
 from heliograph.otel._delivery.staleness_markers import StalenessMarker
-
-if TYPE_CHECKING:
-    from heliograph.otel._delivery.export_queues import MetricBatch
+lazy from heliograph.otel._delivery.export_queues import MetricBatch
 
 _INT64_LIMIT: Final = 2**63
 _TEMPORALITIES: Final = {"delta": 1, "cumulative": 2}

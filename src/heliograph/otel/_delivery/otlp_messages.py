@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from google.rpc.status_pb2 import Status  # type: ignore[import-untyped] # has no types
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import (
@@ -22,9 +22,7 @@ from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
 
 from heliograph.otel._delivery.delivery_policy import ExportResult, ExportStatus
 from heliograph.otel._delivery.protobuf import format_server_message
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Signal
+lazy from heliograph.otel._settings.configuration import Signal
 
 REQUESTS: Final[Mapping[Signal, Any]] = {
     "traces": ExportTraceServiceRequest,

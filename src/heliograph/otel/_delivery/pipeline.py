@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from opentelemetry.sdk.trace import SpanProcessor
 from opentelemetry.sdk.trace.sampling import Sampler
@@ -40,11 +40,11 @@ from heliograph.otel._recording.tail_sampling import TailSampler, TailSampling
 from heliograph.otel._settings.backoff import Backoff
 from heliograph.otel._settings.configuration import NO_ENDPOINT, Destination, Settings, Signal
 from heliograph.otel._settings.queueing import Queueing
-
-if TYPE_CHECKING:
-    from heliograph.otel._auto_instrumentation.providers import LibraryMetrics
-    from heliograph.otel._delivery.additional_exports import AdditionalExport
-    from heliograph.store import Store
+lazy from heliograph.otel._auto_instrumentation.providers import LibraryMetrics
+lazy from heliograph.otel._delivery.additional_exports import AdditionalExport
+lazy from heliograph.otel._delivery.disk_buffer_requests import DiskBufferRequests, DiskBufferWriter
+lazy from heliograph.otel._delivery.sdk_sender import SdkSender
+lazy from heliograph.store import Store
 
 _WITHHELD: Final = "withheld"
 _USER_AGENT: Final = f"heliograph/{__version__}"
@@ -100,8 +100,6 @@ class Pipeline:
             readings.backpressure = self._create_backpressure("metrics")
         self.store: Store | None = None
         if settings.disk_buffer is not None:
-            from heliograph.store import Store  # imported lazily, since it is optional
-
             sent = [name for name, target in destinations.items() if target.endpoint != NO_ENDPOINT]
             wait = Backpressure(lambda: True, self._wait_budget).wait
             self.store = Store(settings.disk_buffer, wait, signals=sent)
@@ -144,8 +142,6 @@ class Pipeline:
         self, signal: Signal, settings: Settings, backoff: Backoff
     ) -> None:
         for exporter in settings.destinations[signal].additional_exporters:
-            from heliograph.otel._delivery.additional_exports import AdditionalExport
-
             self._additional.append(AdditionalExport(signal, exporter, settings, backoff))
 
     def _additional_exports(self, signal: Signal) -> list[AdditionalExport]:
@@ -202,12 +198,6 @@ class Pipeline:
                 signal, requests, destination, DeliveryPolicy(retry_backoff), queueing.delay
             )
             return
-        # Imported lazily, because most processes have no disk buffer.
-        from heliograph.otel._delivery.disk_buffer_requests import (
-            DiskBufferRequests,
-            DiskBufferWriter,
-        )
-
         writer = partial(DiskBufferWriter, signal, self.store)
         reports = EncodingReports(self.reports)
         self._encoders[signal] = Sender(
@@ -242,8 +232,6 @@ class Pipeline:
         delay: float = 0.0,
     ) -> Sender:
         if destination.exporter is not None:
-            from heliograph.otel._delivery.sdk_sender import SdkSender
-
             return SdkSender(signal, requests, destination.exporter, delivery, self.reports, delay)
         if destination.endpoint == NO_ENDPOINT:
             return Sender(signal, requests, NullPoster, delivery, self.reports, delay)

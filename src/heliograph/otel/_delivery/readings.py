@@ -12,7 +12,9 @@ import time
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
 from itertools import count
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
+
+lazy from opentelemetry.sdk.resources import Resource
 
 from heliograph._core import spans
 from heliograph._util.otlp_requests import Frame, Series, message, requests
@@ -24,11 +26,7 @@ from heliograph.otel._delivery.export_queues import MetricBatches, Queue
 from heliograph.otel._delivery.metric_requests import metric_identity, scope_identity
 from heliograph.otel._delivery.point_labels import label_attributes
 from heliograph.otel._delivery.protobuf import attribute_fields, string_field
-
-if TYPE_CHECKING:
-    from opentelemetry.sdk.resources import Resource
-
-    from heliograph.store import Store
+lazy from heliograph.store import Store
 
 # Fields of a NumberDataPoint: time_unix_nano (3), then as_double (4) or as_int (6).
 _pack_double: Final = struct.Struct("<BQBd").pack

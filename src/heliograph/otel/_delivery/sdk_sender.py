@@ -11,7 +11,7 @@ import gzip
 import os
 import threading
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 from heliograph._secret_patterns.scanner import redact_text
@@ -26,10 +26,8 @@ from heliograph.otel._delivery.export_thread import FlushRequest, Reports, Sende
 from heliograph.otel._delivery.health_reports import Status
 from heliograph.otel._delivery.sdk_batches import decode_batch
 from heliograph.otel._process.forks import restart_after_other_hooks
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Signal
-    from heliograph.otel._settings.sdk_exporters import SdkExporter
+lazy from heliograph.otel._settings.configuration import Signal
+lazy from heliograph.otel._settings.sdk_exporters import SdkExporter
 
 _loss_log: Final = LossLogger("heliograph.otel")
 # An exporter must not be called concurrently, but two bridges can share one. The keys are the PID

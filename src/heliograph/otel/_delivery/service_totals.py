@@ -7,7 +7,9 @@ import os
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+
+lazy from opentelemetry.sdk.resources import Resource
 
 from heliograph._util.loss_logger import LossLogger
 from heliograph.metrics._points import TIMESTAMP_RESOLUTION_NS, NumberPoint, is_total
@@ -15,13 +17,9 @@ from heliograph.otel._delivery.export_queues import MetricBatch, MetricsSource
 from heliograph.otel._delivery.first_zeros import zero_of
 from heliograph.otel._delivery.staleness_markers import mark_ended
 from heliograph.otel._process.resource import ProcessResource, ServiceResource
-
-if TYPE_CHECKING:
-    from opentelemetry.sdk.resources import Resource
-
-    from heliograph.metrics import Aggregate, MetricPoints
-    from heliograph.metrics._shared.export_stream import Handover, StreamExport
-    from heliograph.metrics._shared.workers import Workers
+lazy from heliograph.metrics import Aggregate, MetricPoints
+lazy from heliograph.metrics._shared.export_stream import ExportStream, Handover, StreamExport
+lazy from heliograph.metrics._shared.workers import Workers
 
 _loss_log: Final = LossLogger("heliograph.otel")
 # How long to wait while another worker exports. After a timeout, the next interval tries again.
@@ -52,9 +50,6 @@ class ServiceMetricsSource(MetricsSource):
         endpoint: str,
         **options: Any,
     ) -> None:
-        # Imported lazily, because most processes have no shared directory.
-        from heliograph.metrics._shared.export_stream import ExportStream
-
         super().__init__(aggregate, resource, *arguments, **options)
         assert aggregate.workers is not None, "the pipeline only uses this class with workers"
         assert isinstance(resource, ServiceResource), "workers share their resource"

@@ -5,13 +5,12 @@ from __future__ import annotations
 
 import gzip
 import zlib
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from heliograph.otel._delivery.delivery_policy import ExportResult, ExportStatus
 from heliograph.otel._process.lazy_imports import import_lock, require_installed
-
-if TYPE_CHECKING:
-    from heliograph.otel._settings.configuration import Destination, Signal
+lazy from heliograph.otel._delivery.credential_providers import AuthenticatedExporter
+lazy from heliograph.otel._settings.configuration import Destination, Signal
 
 
 class Exporter(Protocol):
@@ -89,8 +88,6 @@ class Poster:
         self._exporter: Exporter
         require_installed("google.protobuf", "google.rpc", "opentelemetry.proto")
         if destination.credential_provider is not None:
-            from heliograph.otel._delivery.credential_providers import AuthenticatedExporter
-
             self._exporter = AuthenticatedExporter(signal, destination, user_agent)
         elif destination.protocol == "grpc":
             # Imported now, because gRPC's fork hooks have to be registered before ours.

@@ -10,16 +10,14 @@ from __future__ import annotations
 
 import logging
 import os
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from importlib.metadata import EntryPoint
 
 from opentelemetry.instrumentation.distro import BaseDistro
 
 from heliograph.otel._lifecycle import start_pipeline
 from heliograph.otel._process.bridge_registry import registry
 from heliograph.otel._settings.configuration import Options
-
-if TYPE_CHECKING:
-    from importlib.metadata import EntryPoint
 
 _CONFIGURATOR_ENV_VAR: Final = "OTEL_PYTHON_CONFIGURATOR"
 _LAUNCHER_LOGGER: Final = "opentelemetry.instrumentation.auto_instrumentation._load"

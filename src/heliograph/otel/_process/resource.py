@@ -16,7 +16,7 @@ import threading
 import uuid
 from collections.abc import Mapping
 from multiprocessing import parent_process
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry.sdk.resources import (
     PROCESS_PARENT_PID,
@@ -33,9 +33,7 @@ from opentelemetry.sdk.resources import (
 from opentelemetry.sdk.version import __version__ as sdk_version
 
 from heliograph.catalog._redaction.bound_rules import current_redactor
-
-if TYPE_CHECKING:
-    from heliograph.metrics._shared.workers import Workers
+lazy from heliograph.metrics._shared.workers import Workers
 
 _COMMAND: Final = ("process.command_args", "process.command_line")
 

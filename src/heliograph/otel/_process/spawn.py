@@ -28,7 +28,8 @@ from functools import partial
 from multiprocessing import context, process, reduction
 from pathlib import Path
 from types import MappingProxyType
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
+lazy from multiprocessing.heap import Arena
 
 from heliograph._core.declared_catalogs import declare, declared, is_typed
 from heliograph._core.policy import declare_policy, record
@@ -38,9 +39,6 @@ from heliograph.catalog._model import Document
 from heliograph.metrics._aggregate import attached
 from heliograph.metrics._child_processes import FLAG_SIZE
 from heliograph.otel._process.hooks import hook
-
-if TYPE_CHECKING:
-    from multiprocessing.heap import Arena
 
 _log: Final = logging.getLogger("heliograph.otel")
 
@@ -103,8 +101,6 @@ class _InheritedSettings:
     def _share_flags(self) -> bytes:
         """Pickle the memory in which a child reports metrics that `/metrics` would lack here."""
         if "heliograph.web" in sys.modules:
-            from multiprocessing.heap import Arena  # imported lazily, because few processes need it
-
             with suppress(OSError):  # the child must export even without a temporary directory
                 if self._watcher_pid != os.getpid():
                     self._flags.append(Arena(FLAG_SIZE))

@@ -6,14 +6,13 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 from weakref import WeakKeyDictionary
 
 from heliograph import Telemetry
 from heliograph.events import PROCESS_MEMORY, WORKER_CPU
-
-if TYPE_CHECKING:
-    from heliograph.metrics import Aggregate
+lazy from heliograph.metrics import Aggregate
+lazy from heliograph.process import memory
 
 # The PID and CPU time that each dispatcher last received. A later bridge continues from there.
 _cpu_samples: Final[WeakKeyDictionary[Telemetry, tuple[int, int]]] = WeakKeyDictionary()
@@ -29,8 +28,6 @@ class WorkerUpkeep:
     def __init__(
         self, aggregate: Aggregate, telemetry: Telemetry, observe: Callable[[], object]
     ) -> None:
-        from heliograph.process import memory  # imported lazily, because it loads asyncio
-
         self._read_memory = memory
         self._aggregate = aggregate
         self._observe = observe

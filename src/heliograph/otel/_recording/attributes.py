@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, NoReturn, TypeAlias
+from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
 
 from heliograph._plain import Limits as PlainLimits
 from heliograph._plain import number_of, plain, text_of, unwrapped
@@ -38,9 +38,7 @@ from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.otel._recording.declared_keys import DeclaredKeys
 from heliograph.otel._recording.exceptions import encodable
 from heliograph.otel._recording.omitted_values import OmittedValues, problem_of
-
-if TYPE_CHECKING:
-    from heliograph.catalog._redaction.export_redactor import ExportRedactor
+lazy from heliograph.catalog._redaction.export_redactor import ExportRedactor
 
 Scalar: TypeAlias = "str | int | float | bool"
 Value: TypeAlias = (

@@ -14,7 +14,7 @@ import sys
 from abc import abstractmethod
 from collections.abc import Mapping, Sequence
 from contextvars import Token
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from opentelemetry import trace
 from opentelemetry.context import Context, attach, detach, get_current
@@ -31,6 +31,7 @@ from opentelemetry.trace import (
     TraceState,
     set_span_in_context,
 )
+lazy from opentelemetry.sdk.trace.id_generator import IdGenerator
 
 from heliograph import EMPTY
 from heliograph._secret_patterns.urls import HTTP_ROUTE, URL_ATTRIBUTES, redacted_urls
@@ -43,12 +44,8 @@ from heliograph.otel._recording.exceptions import (
     redacted_status,
     with_masked_texts,
 )
-
-if TYPE_CHECKING:
-    from opentelemetry.sdk.trace.id_generator import IdGenerator
-
-    from heliograph.otel._recording.attributes import Attributes, Conversion
-    from heliograph.otel._recording.handled_request import HandledRequest
+lazy from heliograph.otel._recording.attributes import Attributes, Conversion
+lazy from heliograph.otel._recording.handled_request import HandledRequest
 
 SAMPLED: Final = int(TraceFlags.SAMPLED)
 RANDOM: Final = int(TraceFlags.RANDOM_TRACE_ID)

@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal, TypeAlias
 
 from heliograph import EMPTY, HandlerInfo, HandlerNotFoundError, Telemetry, default
 from heliograph._core.declared_catalogs import (
@@ -39,8 +39,7 @@ from heliograph.otel._recording.declared_keys import DeclaredKeys
 from heliograph.otel._recording.omitted_values import OmittedValues, format_names
 from heliograph.otel._settings.variable_parsing import Environment
 
-if TYPE_CHECKING:
-    _AttachExport: TypeAlias = Callable[[Callable[[str], bool]], Callable[[], object]]
+type _AttachExport = Callable[[Callable[[str], bool]], Callable[[], object]]
 
 Catalogs: TypeAlias = Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
 

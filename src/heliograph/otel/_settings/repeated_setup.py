@@ -21,7 +21,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from opentelemetry.sdk.resources import PROCESS_PARENT_PID, PROCESS_PID, SERVICE_INSTANCE_ID
 from opentelemetry.sdk.trace.sampling import ParentBased, Sampler
@@ -31,17 +31,15 @@ from heliograph.otel._settings.backoff import Backoff
 from heliograph.otel._settings.defined_metrics import DefinedMetrics
 from heliograph.otel._settings.open_span_limits import OpenSpanLimits
 from heliograph.otel.errors import ConfigurationError, Fault
-
-if TYPE_CHECKING:
-    from heliograph.catalog import Catalog
-    from heliograph.otel._process.resource import ProcessResource
-    from heliograph.otel._settings.configuration import (
-        CommonOptions,
-        Options,
-        Settings,
-        Signal,
-        UndeclaredPolicy,
-    )
+lazy from heliograph.catalog import Catalog
+lazy from heliograph.otel._process.resource import ProcessResource
+lazy from heliograph.otel._settings.configuration import (
+    CommonOptions,
+    Options,
+    Settings,
+    Signal,
+    UndeclaredPolicy,
+)
 
 EXPLICIT_PROVIDER: Final = "a given provider"
 """The destination of data that goes to an explicitly passed provider."""

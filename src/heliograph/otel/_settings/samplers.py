@@ -6,7 +6,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping
 from importlib.metadata import entry_points
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from opentelemetry.sdk.trace.sampling import (
     ALWAYS_OFF,
@@ -18,8 +18,7 @@ from opentelemetry.sdk.trace.sampling import (
     TraceIdRatioBased,
 )
 
-if TYPE_CHECKING:
-    from heliograph.otel._settings.variable_parsing import Environment
+lazy from heliograph.otel._settings.variable_parsing import Environment
 
 _log: Final = logging.getLogger("heliograph.otel")
 _SAMPLER_ARG_ENV_VAR: Final = "OTEL_TRACES_SAMPLER_ARG"

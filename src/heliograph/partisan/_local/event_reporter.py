@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 from ssl import SSLError
 from struct import Struct
-from typing import TYPE_CHECKING, Any, Final, Literal, Protocol
+from typing import Any, Final, Literal, Protocol
 
 from heliograph import Error, Event, Ok
 from heliograph._util.hosts import explain_tls_error
@@ -19,9 +19,7 @@ from heliograph.partisan._local.membership_changes import Change, ChangeKind, Wa
 from heliograph.partisan._local.peer_expiry import PeerExpiry
 from heliograph.partisan._protocol import effects
 from heliograph.partisan.wire import Atom, NodeSpec
-
-if TYPE_CHECKING:
-    from heliograph.partisan._channels import Channel
+lazy from heliograph.partisan._channels import Channel
 
 _MAX_WARNED_NAMES: Final = 1_024
 """Limit on the (peer, name) pairs that get a one-time warning about rejected messages."""

@@ -3,14 +3,11 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from random import Random
 
 from heliograph._util.backoff import exponential_backoff
 from heliograph.partisan._protocol.config import ProtocolConfig
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 _MAX_TIMEOUT_DOUBLINGS: Final = 2
 """Maximum number of times that the handshake timeout doubles."""

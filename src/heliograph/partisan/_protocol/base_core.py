@@ -6,7 +6,8 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, ClassVar, Final
+from typing import Any, ClassVar, Final
+lazy from random import Random
 
 from heliograph.partisan._protocol import inputs
 from heliograph.partisan._protocol.acknowledged_messages import OutgoingStream, Verdict
@@ -55,10 +56,6 @@ from heliograph.partisan.wire._messages import (
     RpcCall,
     parse,
 )
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 MEMBERSHIP: Final = Atom("partisan_membership")
 """The channel that carries membership gossip."""

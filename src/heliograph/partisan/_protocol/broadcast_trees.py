@@ -11,7 +11,8 @@ the payloads when it has caught up.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable
-from typing import TYPE_CHECKING, Final, Literal
+from typing import Final, Literal
+lazy from random import Random
 
 from heliograph.partisan._channels import MEMBERSHIP_CHANNEL
 from heliograph.partisan._protocol.broadcast_handlers import BroadcastHandler
@@ -52,10 +53,6 @@ from heliograph.partisan.wire._messages import (
     Relay,
     parse,
 )
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 TREE: Final = (Broadcast, Prune, IHave, IgnoredIHave, Graft)
 """The Plumtree message types."""

@@ -7,7 +7,8 @@ lost, the node reconnects, and resends unacknowledged messages on the channel's 
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from random import Random
 
 from heliograph.partisan._protocol.acknowledged_messages import OutgoingStream
 from heliograph.partisan._protocol.broadcast_trees import Trees
@@ -28,10 +29,6 @@ from heliograph.partisan._protocol.peers import UNEXPECTED_REASONS, Peer, Reacha
 from heliograph.partisan._protocol.streams_by_peer import Delivery
 from heliograph.partisan.wire import Atom, NodeSpec, Term
 from heliograph.partisan.wire._messages import UNDEFINED, AckedForward, Clock
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 _DOWN_REASONS: Final = frozenset({"leave", "evicted", "closed", "failure", "timeout", "shutdown"})
 # Close reasons after which the node doesn't reconnect.

@@ -13,7 +13,8 @@ temporary connections to them, and only sends messages once it knows that they r
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import Any, Final, Protocol
+lazy from random import Random
 
 from heliograph.partisan._protocol.config import ProtocolConfig
 from heliograph.partisan._protocol.connection import Connection, Phase
@@ -40,10 +41,6 @@ from heliograph.partisan._protocol.streams_by_peer import Delivery
 from heliograph.partisan._protocol.witnesses import Witnesses
 from heliograph.partisan.wire import Atom, NodeSpec, Term
 from heliograph.partisan.wire._messages import UNDEFINED, Forward
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 _HEALTH_TIMER: Final = TimerKey("health")
 _ADVERTISE_TIMER: Final = TimerKey("acquaint")

@@ -28,7 +28,8 @@ There is no join message: a new node merges the state from the handshake, and go
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import ClassVar, Final
+lazy from random import Random
 
 from heliograph.partisan._protocol import inputs
 from heliograph.partisan._protocol.base_core import MEMBERSHIP, RETRANSMIT, BaseCore
@@ -61,10 +62,6 @@ from heliograph.partisan._protocol.peers import MergeState, Peer
 from heliograph.partisan.errors import StateError, UnknownNodeError
 from heliograph.partisan.wire import Atom, NodeSpec, Term
 from heliograph.partisan.wire._messages import UNDEFINED, Gossip, Message
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 __all__ = [
     "MEMBERSHIP",

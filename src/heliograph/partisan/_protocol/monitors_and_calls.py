@@ -15,7 +15,8 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final, NamedTuple, assert_never
+from typing import Final, NamedTuple, assert_never
+lazy from random import Random
 
 from heliograph.partisan._protocol import inputs
 from heliograph.partisan._protocol.effects import CallRequested, Deliver, Effect, Monitored
@@ -39,10 +40,6 @@ from heliograph.partisan.wire._messages import (
     RpcResponse,
 )
 from heliograph.partisan.wire._refs import RefFormat, RemoteRef, alias_term
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 _OK: Final = Atom("ok")
 _ERROR: Final = Atom("error")

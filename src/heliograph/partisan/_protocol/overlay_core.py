@@ -67,7 +67,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, ClassVar, Final, NamedTuple
+from typing import ClassVar, Final, NamedTuple
+lazy from random import Random
 
 from heliograph.partisan import overlay as on
 from heliograph.partisan._protocol import effects as out
@@ -108,11 +109,7 @@ from heliograph.partisan.wire._messages import (
     RpcCall,
     ScampPing,
 )
-
-if TYPE_CHECKING:
-    from random import Random
-
-    from heliograph.partisan._protocol import inputs
+lazy from heliograph.partisan._protocol import inputs
 
 _NS_PER_MS: Final = 1_000_000
 _PEER_TIMERS: Final = frozenset({"join", "lost", "linger", "forget", "evicted"})

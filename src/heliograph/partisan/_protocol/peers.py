@@ -12,17 +12,14 @@ from collections import deque
 from dataclasses import dataclass, field
 from enum import Enum, auto
 from itertools import count
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from random import Random
 
 from heliograph.partisan._protocol.backoff import handshake_timeout_factor, reconnect_delay
 from heliograph.partisan._protocol.config import ProtocolConfig
 from heliograph.partisan._protocol.effects import ChannelDown, ChannelUp, Effect, PeerDown, PeerUp
 from heliograph.partisan.wire import Atom, ListenAddr, Message, NodeSpec
 from heliograph.partisan.wire._messages import UNDEFINED
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 UNEXPECTED_REASONS: Final = frozenset({"closed", "failure", "timeout"})
 """Close reasons that indicate an unexpected disconnection."""

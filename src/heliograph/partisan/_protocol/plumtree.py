@@ -47,7 +47,8 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
-from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
+lazy from random import Random
 
 from heliograph._util.public_classes import set_module
 from heliograph.partisan._protocol.broadcast_handlers import PLAIN, BroadcastHandler, key_of
@@ -64,9 +65,6 @@ from heliograph.partisan.wire._messages import (
     Message,
     Prune,
 )
-
-if TYPE_CHECKING:
-    from random import Random
 
 _SECOND: Final = 1_000_000_000
 _DIRECT_ROUND: Final = 1

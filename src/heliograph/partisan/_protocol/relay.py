@@ -18,7 +18,8 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
+lazy from random import Random
 
 from heliograph._util.public_classes import set_module
 from heliograph.erlang._terms import exact
@@ -26,10 +27,6 @@ from heliograph.partisan._protocol.time_units import Nanoseconds, Timed
 from heliograph.partisan.wire import Atom, Term
 from heliograph.partisan.wire._messages import Forward, Padded, Relay
 from heliograph.partisan.wire._refs import URI_DELIMITERS, RemoteRef, target
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 _SECOND: Final = 1_000_000_000
 _NONCE_BYTES: Final = 8

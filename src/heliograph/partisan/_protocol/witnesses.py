@@ -22,13 +22,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Container, Iterable, Mapping
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from random import Random
 
 from heliograph.partisan.wire import Atom, NodeSpec, Term
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 NEIGHBORS: Final = Atom("neighbors")
 """Tag of a neighbor advertisement: `{neighbors, [Node]}`."""

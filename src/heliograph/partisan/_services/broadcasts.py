@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from itertools import chain, pairwise
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 from weakref import WeakSet
 
 import anyio
@@ -36,12 +36,10 @@ from heliograph.partisan.events import BROADCAST_SEND
 from heliograph.partisan.wire import Atom, Term, decode, encode
 from heliograph.partisan.wire._messages import UNDEFINED
 from heliograph.partisan.wire._names import name_to_atom
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.event_reporter import EventReporter
-    from heliograph.partisan._protocol.broadcast_trees import Trees
-    from heliograph.partisan._services.runtime import Runtime
-    from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._local.event_reporter import EventReporter
+lazy from heliograph.partisan._protocol.broadcast_trees import Trees
+lazy from heliograph.partisan._services.runtime import Runtime
+lazy from heliograph.partisan._transport.link import Link
 
 _HEARTBEATS: Final = Atom("partisan_plumtree_backend")
 _MAX_BACKPRESSURE_WAIT_S: Final = 1.0

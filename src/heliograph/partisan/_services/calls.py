@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 
@@ -46,10 +46,8 @@ from heliograph.partisan.wire import Atom, Term
 from heliograph.partisan.wire._messages import UNDEFINED
 from heliograph.partisan.wire._names import name_to_atom
 from heliograph.partisan.wire._refs import target
-
-if TYPE_CHECKING:
-    from heliograph.partisan._services.call_thread import CallThread
-    from heliograph.partisan._services.messaging import Messaging
+lazy from heliograph.partisan._services.call_thread import CallThread
+lazy from heliograph.partisan._services.messaging import Messaging
 
 _MAX_TIMEOUT_MS: Final = 3_600_000
 """Upper bound for the timeout of a call, whatever the caller requests."""

@@ -11,15 +11,13 @@ from __future__ import annotations
 import weakref
 from collections import defaultdict
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.partisan._local.inbox import Arrival, Inbox
 from heliograph.partisan._protocol.heliograph_marks import request_number
 from heliograph.partisan._services.processes import Request, Requester
 from heliograph.partisan.wire import Term
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.event_reporter import EventReporter
+lazy from heliograph.partisan._local.event_reporter import EventReporter
 
 _MAX_CANCELLATIONS: Final = 16_384
 """How many cancellations are remembered."""

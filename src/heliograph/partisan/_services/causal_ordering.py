@@ -6,7 +6,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.partisan._protocol.base_core import NAMES
 from heliograph.partisan._protocol.causal import CausalConfig, CausalOrder
@@ -14,12 +14,10 @@ from heliograph.partisan._transport.framing import build_frame
 from heliograph.partisan.wire import Atom, Term, decode, encode
 from heliograph.partisan.wire._messages import AckedForward, Causal, Forward, parse, parse_payload
 from heliograph.partisan.wire._names import name_to_atom
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.event_reporter import EventReporter
-    from heliograph.partisan._local.inbox import Arrival
-    from heliograph.partisan._services.runtime import Runtime
-    from heliograph.partisan._transport.loops import Loop, Timer
+lazy from heliograph.partisan._local.event_reporter import EventReporter
+lazy from heliograph.partisan._local.inbox import Arrival
+lazy from heliograph.partisan._services.runtime import Runtime
+lazy from heliograph.partisan._transport.loops import Loop, Timer
 
 _LENGTH_PREFIX_BYTES: Final = 4
 

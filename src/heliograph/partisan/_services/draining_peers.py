@@ -12,16 +12,14 @@ A notice has the form of a request's cancellation: `{refused, 0}` announces the 
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.partisan._channels import MEMBERSHIP_CHANNEL
 from heliograph.partisan._protocol.base_core import NAMES, REFUSED
 from heliograph.partisan._transport.framing import build_frame
 from heliograph.partisan.wire import encode
 from heliograph.partisan.wire._messages import Forward
-
-if TYPE_CHECKING:
-    from heliograph.partisan._services.runtime import Runtime
+lazy from heliograph.partisan._services.runtime import Runtime
 
 DRAINING_REQUEST_ID: Final = 0
 """The request number that announces a drain."""

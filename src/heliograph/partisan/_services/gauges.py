@@ -6,7 +6,7 @@ from __future__ import annotations
 import itertools
 from collections import Counter
 from collections.abc import Callable, Container, Hashable, Iterator
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph import Event, list_handlers
 from heliograph._core.handlers import is_metrics_handler
@@ -17,15 +17,13 @@ from heliograph.partisan._managers import ClientServer
 from heliograph.partisan._protocol.overlay_core import OverlayCore
 from heliograph.partisan.errors import NodeClosedError
 from heliograph.partisan.wire._names import name_to_atom
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.membership_changes import Watchers
-    from heliograph.partisan._protocol.base_core import BaseCore
-    from heliograph.partisan._services.runtime import Runtime
-    from heliograph.partisan._transport.dialer import Dialer
-    from heliograph.partisan._transport.loops import Timer
-    from heliograph.partisan.wire import Atom
-    from heliograph.poller import Poller
+lazy from heliograph.partisan._local.membership_changes import Watchers
+lazy from heliograph.partisan._protocol.base_core import BaseCore
+lazy from heliograph.partisan._services.runtime import Runtime
+lazy from heliograph.partisan._transport.dialer import Dialer
+lazy from heliograph.partisan._transport.loops import Timer
+lazy from heliograph.partisan.wire import Atom
+lazy from heliograph.poller import Poller
 
 
 class _Series(NamedTuple):

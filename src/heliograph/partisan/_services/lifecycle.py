@@ -9,10 +9,11 @@ from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from operator import itemgetter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 import anyio.lowlevel
+lazy from anyio.abc import TaskGroup
 
 from heliograph.erlang.errors import reason_of
 from heliograph.partisan._addresses import check_node_name, parse_address, resolve
@@ -36,13 +37,9 @@ from heliograph.partisan._transport.node_setup import Services, Setup
 from heliograph.partisan._transport.tls import Certificates
 from heliograph.partisan.errors import JoinError, MismatchError
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term
-
-if TYPE_CHECKING:
-    from anyio.abc import TaskGroup
-
-    from heliograph.partisan._local.event_reporter import EventReporter
-    from heliograph.partisan._local.membership_changes import ChangeKind
-    from heliograph.partisan._transport.statefile import StateFile
+lazy from heliograph.partisan._local.event_reporter import EventReporter
+lazy from heliograph.partisan._local.membership_changes import ChangeKind
+lazy from heliograph.partisan._transport.statefile import StateFile
 
 _log: Final = logging.getLogger("heliograph.partisan")
 

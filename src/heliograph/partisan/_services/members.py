@@ -6,7 +6,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Literal
+from typing import Literal
 
 from heliograph._util.public_classes import set_module
 from heliograph.partisan._local.event_reporter import addresses
@@ -14,9 +14,7 @@ from heliograph.partisan._protocol.base_core import BaseCore
 from heliograph.partisan._protocol.overlay_core import OverlayCore
 from heliograph.partisan.overlay import Overlay
 from heliograph.partisan.wire import Atom, NodeSpec
-
-if TYPE_CHECKING:
-    from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._transport.link import Link
 
 
 @set_module("heliograph.partisan")

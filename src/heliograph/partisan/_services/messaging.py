@@ -10,7 +10,7 @@ from contextlib import suppress
 from functools import partial
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
@@ -50,13 +50,11 @@ from heliograph.partisan.wire import Atom, Term, encode
 from heliograph.partisan.wire._messages import Forward
 from heliograph.partisan.wire._names import name_to_atom
 from heliograph.partisan.wire._refs import RemoteRef, target
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.event_reporter import EventReporter
-    from heliograph.partisan._protocol.monitors_and_calls import Remote
-    from heliograph.partisan._services.runtime import Runtime
-    from heliograph.partisan._transport.link import Link
-    from heliograph.partisan._transport.routes import Route
+lazy from heliograph.partisan._local.event_reporter import EventReporter
+lazy from heliograph.partisan._protocol.monitors_and_calls import Remote
+lazy from heliograph.partisan._services.runtime import Runtime
+lazy from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._transport.routes import Route
 
 _MAX_NAME_LENGTH: Final = 255
 """The length of the longest atom, to which a name in an event is truncated."""

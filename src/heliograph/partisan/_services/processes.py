@@ -7,7 +7,7 @@ import itertools
 from collections.abc import Callable
 from math import inf
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 import anyio
 
@@ -19,10 +19,8 @@ from heliograph.partisan.errors import NotConnectedError, RequestRejectedError
 from heliograph.partisan.wire import Atom, Term
 from heliograph.partisan.wire._messages import RpcResponse, parse_payload
 from heliograph.partisan.wire._refs import RemoteRef
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.inbox import Arrival, Event
-    from heliograph.partisan._transport.loops import Loop, Timer
+lazy from heliograph.partisan._local.inbox import Arrival, Event
+lazy from heliograph.partisan._transport.loops import Loop, Timer
 
 # Start above the small PIDs of Erlang's system processes.
 _FIRST_PID: Final = 1_000

@@ -20,7 +20,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, nullcontext
 from functools import lru_cache, partial
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 import anyio
 
@@ -49,10 +49,8 @@ from heliograph.partisan.wire import Atom, Term, encode, exact
 from heliograph.partisan.wire._messages import UNDEFINED, AckedForward, Clock
 from heliograph.partisan.wire._names import name_to_atom
 from heliograph.partisan.wire._refs import RemoteRef, target
-
-if TYPE_CHECKING:
-    from heliograph.partisan._transport.link import Link
-    from heliograph.partisan._transport.loops import Timer
+lazy from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._transport.loops import Timer
 
 _CALL: Final = Atom("$gen_call")
 _PADDED: Final = Atom("$partisan_padded")

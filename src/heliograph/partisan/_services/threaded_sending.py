@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.partisan._protocol import inputs
 from heliograph.partisan._services.broadcasts import BROADCASTS_PER_CHECKPOINT, Broadcasts
@@ -20,9 +20,7 @@ from heliograph.partisan._transport.framing import encode_checked, registered_na
 from heliograph.partisan._transport.routes import Retained, Route
 from heliograph.partisan.wire import Atom, Term, decode, encode
 from heliograph.partisan.wire._names import name_to_atom
-
-if TYPE_CHECKING:
-    from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._transport.link import Link
 
 _MAX_HEADER_BYTES: Final = 2_048
 """More than the part of an acknowledged message's frame that precedes its destination."""

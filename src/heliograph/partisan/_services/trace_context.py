@@ -3,13 +3,10 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import Propagator, default, propagator
-
-if TYPE_CHECKING:
-    from heliograph.partisan.wire import Term
-
+lazy from heliograph.partisan.wire import Term
 
 _TELEMETRY: Final = default()
 

@@ -12,22 +12,19 @@ import time
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import anyio
 import anyio.abc
 import anyio.lowlevel
 from anyio.streams.tls import TLSAttribute, TLSStream
+lazy from anyio.abc import ByteStream, TaskGroup
 
 from heliograph.partisan._transport.dial_failures import Stage
 from heliograph.partisan._transport.sockets import CONNECTION_ERRORS, close, connected_stream
-
-if TYPE_CHECKING:
-    from anyio.abc import ByteStream, TaskGroup
-
-    from heliograph.partisan._local.inbox import Event
-    from heliograph.partisan._transport.link import Link
-    from heliograph.partisan._transport.loops import Listener, Timer
+lazy from heliograph.partisan._local.inbox import Event
+lazy from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._transport.loops import Listener, Timer
 
 _READ_SIZE: Final = 65_536
 _SEND_SIZE: Final = 65_536

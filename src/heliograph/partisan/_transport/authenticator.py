@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.partisan._transport.dial_failures import Stage
 from heliograph.partisan._transport.framing import build_frame
@@ -27,10 +27,8 @@ from heliograph.partisan.wire._authentication import (
     AcceptorExchange,
     DialerExchange,
 )
-
-if TYPE_CHECKING:
-    from heliograph.partisan._transport.link import Link
-    from heliograph.partisan._transport.loops import Loop
+lazy from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._transport.loops import Loop
 
 _MAX_PENDING: Final = 1_024
 """Maximum number of incoming connections that have not authenticated yet."""

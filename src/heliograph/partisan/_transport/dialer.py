@@ -14,7 +14,7 @@ import ssl
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 
@@ -32,11 +32,9 @@ from heliograph.partisan._transport.timers import Timers
 from heliograph.partisan.errors import RemoteError
 from heliograph.partisan.wire import Atom, encode
 from heliograph.partisan.wire._messages import UNDEFINED, ClientHello
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.event_reporter import EventReporter
-    from heliograph.partisan._transport.peer_admission import AdmissionControl
-    from heliograph.partisan._transport.tls import Certificates
+lazy from heliograph.partisan._local.event_reporter import EventReporter
+lazy from heliograph.partisan._transport.peer_admission import AdmissionControl
+lazy from heliograph.partisan._transport.tls import Certificates
 
 _CANCEL_GRACE_NS: Final = 500_000_000
 """How long a canceled attempt may take to connect, and then again to receive the peer's first data.

@@ -8,7 +8,8 @@ from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import count
 from struct import Struct
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
+lazy import asyncio
 
 from heliograph.partisan._local.event_reporter import frame_tag
 from heliograph.partisan._protocol.base_core import NAMES
@@ -16,13 +17,9 @@ from heliograph.partisan._protocol.failure_detection import DETECTOR
 from heliograph.partisan._transport.framing import payload_start
 from heliograph.partisan.wire import encode
 from heliograph.partisan.wire._messages import Forward
-
-if TYPE_CHECKING:
-    import asyncio
-
-    from heliograph.partisan._transport.link import Link
-    from heliograph.partisan._transport.loops import Timer
-    from heliograph.partisan.faults import Faults
+lazy from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._transport.loops import Timer
+lazy from heliograph.partisan.faults import Faults
 
 _length: Final = Struct(">I").unpack_from
 _MAX_HELD_FRAMES: Final = 65_536

@@ -20,7 +20,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Hashable
 from struct import Struct
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol, cast
+from typing import Final, Literal, NamedTuple, Protocol, cast
 
 import anyio
 
@@ -31,9 +31,7 @@ from heliograph.partisan._transport.erlang_frames import frame_for_erlang
 from heliograph.partisan._transport.framing import count_lost_messages, is_lost_if_unsent
 from heliograph.partisan.events import SOCKET_SEND, SOCKET_TAG_MSG
 from heliograph.partisan.wire import Term
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.inbox import Inbox
+lazy from heliograph.partisan._local.inbox import Inbox
 
 READ_SIZE: Final = 131_072
 """Maximum number of bytes that a link reads before other links get their turn."""

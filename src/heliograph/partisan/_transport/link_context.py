@@ -24,6 +24,7 @@ from heliograph.partisan._transport.receiving import Receiver
 from heliograph.partisan._transport.scheduler import Scheduler
 from heliograph.partisan.wire import Atom, encode
 from heliograph.partisan.wire._messages import Ping
+lazy from heliograph.partisan._transport.injected_faults import FaultyTransport
 
 _PINGS_PER_IDLE_TIMEOUT: Final = 3
 _loss_log: Final = LossLogger("heliograph.partisan")
@@ -85,8 +86,6 @@ class LinkContext:
         """Return the transport for a link, wrapped for fault injection if that is enabled."""
         if self._faults is None:
             return transport
-        from heliograph.partisan._transport.injected_faults import FaultyTransport
-
         faulty = FaultyTransport(
             transport, link, self._name, self._faults, self.now, self._scheduler.loop.call_at
         )

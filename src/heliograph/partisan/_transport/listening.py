@@ -7,7 +7,7 @@ import ssl
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 import anyio.lowlevel
@@ -15,11 +15,9 @@ import anyio.lowlevel
 from heliograph.erlang.errors import reason_of
 from heliograph.partisan.errors import ListenError
 from heliograph.partisan.wire import ListenAddr
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.event_reporter import EventReporter
-    from heliograph.partisan._transport.link import Link
-    from heliograph.partisan._transport.loops import Listener, Loop
+lazy from heliograph.partisan._local.event_reporter import EventReporter
+lazy from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._transport.loops import Listener, Loop
 
 _ACCEPT_LOOP_ITERATIONS: Final = 3
 """Loop iterations that it takes for an accepted socket to become a link."""

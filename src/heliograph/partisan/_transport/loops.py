@@ -12,16 +12,14 @@ import ssl
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 import anyio
 
 from heliograph.partisan._transport.dial_failures import Stage
 from heliograph.partisan._transport.sockets import connected_socket
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.inbox import Event
-    from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._local.inbox import Event
+lazy from heliograph.partisan._transport.link import Link
 
 _LISTEN_BACKLOG: Final = 1024
 """The listen backlog. It is large because all peers may reconnect at once after a restart."""

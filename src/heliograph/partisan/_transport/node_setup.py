@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
-from typing import TYPE_CHECKING, NamedTuple, Optional
+from typing import NamedTuple, Optional
 
 from heliograph.partisan._channels import Channel
 from heliograph.partisan._limits import Admission, Limits
@@ -18,9 +18,7 @@ from heliograph.partisan._transport.link import Link
 from heliograph.partisan._transport.tls import Tls
 from heliograph.partisan.wire import Atom, Term
 from heliograph.partisan.wire._authentication import Keyring
-
-if TYPE_CHECKING:
-    from heliograph.partisan.faults import Faults
+lazy from heliograph.partisan.faults import Faults
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,12 +10,11 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from heliograph.partisan._local.inbox import Inbox
-    from heliograph.partisan._transport.link import Link
-    from heliograph.partisan._transport.loops import Loop
+lazy from heliograph.partisan._local.inbox import Inbox
+lazy from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._transport.loops import Loop
 
 _SECOND_NS: Final = 1_000_000_000
 _WARN_AFTER_NS: Final = 5 * _SECOND_NS

@@ -4,15 +4,13 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.hosts import split_address
 from heliograph.partisan._transport.tls import Tls, certified_names
 from heliograph.partisan.wire._messages import ClientHello, Message
-
-if TYPE_CHECKING:
-    from heliograph.partisan._limits import Admission, Limits
-    from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._limits import Admission, Limits
+lazy from heliograph.partisan._transport.link import Link
 
 _MAX_MESSAGES_BEFORE_HELLO: Final = 64
 """How many control messages are buffered from a peer that has not identified itself."""

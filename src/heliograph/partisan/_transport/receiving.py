@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from struct import Struct
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.erlang._decode import decode_forward_to_pid
 from heliograph.partisan._local.inbox import Arrival, Inbox
@@ -40,9 +40,7 @@ from heliograph.partisan.wire._messages import (
     parse_forward,
 )
 from heliograph.partisan.wire._refs import Target
-
-if TYPE_CHECKING:
-    from heliograph.partisan._local.event_reporter import EventReporter
+lazy from heliograph.partisan._local.event_reporter import EventReporter
 
 _LENGTH_BYTES: Final = 4
 _length: Final = Struct(">I").unpack_from

@@ -6,7 +6,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 import anyio
 
@@ -18,11 +18,9 @@ from heliograph.partisan._transport.framing import (
     registered_name,
 )
 from heliograph.partisan.wire import Atom, Term
-
-if TYPE_CHECKING:
-    from heliograph.partisan._protocol.acknowledged_messages import OutgoingStream
-    from heliograph.partisan._protocol.base_core import BaseCore
-    from heliograph.partisan._transport.link import Link
+lazy from heliograph.partisan._protocol.acknowledged_messages import OutgoingStream
+lazy from heliograph.partisan._protocol.base_core import BaseCore
+lazy from heliograph.partisan._transport.link import Link
 
 _DEFAULT_ZLIB_LEVEL: Final = 6
 _MAX_MONOTONIC_DESTINATIONS: Final = 1_024

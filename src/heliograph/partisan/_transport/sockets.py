@@ -11,15 +11,13 @@ from __future__ import annotations
 import os
 import socket
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 import anyio
 import anyio.abc
+lazy from anyio.abc import ByteStream, SocketStream
 
 from heliograph._util.forks.sockets import close_in_children
-
-if TYPE_CHECKING:
-    from anyio.abc import ByteStream, SocketStream
 
 EMPTY_FRAME: Final = b"\0\0\0\0"
 """The smallest frame that a peer accepts. As the first frame, it means that the dialer gave up."""

@@ -5,14 +5,11 @@ from __future__ import annotations
 
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+lazy from random import Random
 
 from heliograph._util.backoff import exponential_backoff
 from heliograph._util.public_classes import set_module
 from heliograph.partisan._limits import Seconds, store_as_seconds
-
-if TYPE_CHECKING:
-    from random import Random
 
 
 @set_module("heliograph.partisan.discovery")

@@ -34,11 +34,13 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from enum import Enum, auto
 from itertools import count
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
+lazy from random import Random
 
 import anyio
 import anyio.lowlevel
 from anyio.streams.tls import TLSStream
+lazy from anyio.abc import ByteStream, TaskGroup
 
 from heliograph import Error, Ok
 from heliograph.erlang.errors import reason_of
@@ -56,15 +58,9 @@ from heliograph.partisan.overlay import Overlay
 from heliograph.partisan.wire import Atom, FrameReader, ListenAddr, NodeSpec, decode
 from heliograph.partisan.wire._authentication import MAGIC, challenger_name
 from heliograph.partisan.wire._messages import Hello, parse
-
-if TYPE_CHECKING:
-    from random import Random
-
-    from anyio.abc import ByteStream, TaskGroup
-
-    from heliograph.partisan._services.members import Member
-    from heliograph.partisan._services.runtime import Runtime
-    from heliograph.partisan._transport.dialer import Dialer
+lazy from heliograph.partisan._services.members import Member
+lazy from heliograph.partisan._services.runtime import Runtime
+lazy from heliograph.partisan._transport.dialer import Dialer
 
 _log: Final = logging.getLogger("heliograph.partisan")
 _MAX_HELLO_BYTES: Final = 4_096  # a node name has at most 255 characters

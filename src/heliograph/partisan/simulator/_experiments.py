@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from random import Random
 from statistics import fmean
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.partisan import overlay as on
 from heliograph.partisan._protocol.overlay.hyparview import HyParView
@@ -24,10 +24,8 @@ from heliograph.partisan.overlay import Overlay
 from heliograph.partisan.simulator._graphs import components, figures
 from heliograph.partisan.simulator._places import Places
 from heliograph.partisan.simulator._scale import Cluster, Node, Spread, collector_off
+from heliograph.partisan.simulator.scenario import Scenario
 from heliograph.partisan.wire import NodeSpec
-
-if TYPE_CHECKING:
-    from heliograph.partisan.simulator.scenario import Scenario
 
 _EARLY_BROADCASTS: Final = 10  # broadcasts after a failure that are reported separately
 _PROGRESS_INTERVAL: Final = 250  # joins between progress reports

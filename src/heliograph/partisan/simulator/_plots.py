@@ -5,11 +5,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, TypeAlias
+from typing import Final, TypeAlias
 from xml.sax.saxutils import escape
 
-if TYPE_CHECKING:
-    from heliograph.partisan.simulator._experiments import Result
+lazy from heliograph.partisan.simulator._experiments import Result
 
 _Point: TypeAlias = tuple[float, float]
 

@@ -4,12 +4,10 @@
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from heliograph._util import former_names
-
-if TYPE_CHECKING:
-    from heliograph.partisan.simulator._experiments import Result
+lazy from heliograph.partisan.simulator._experiments import Result
 
 
 def document(result: Result) -> dict[str, Any]:

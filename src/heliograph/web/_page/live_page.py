@@ -33,6 +33,7 @@ from heliograph.web._page.settings import Page, resolve_token, user_id
 from heliograph.web._page.token_auth import require_token
 from heliograph.web._panels.catalog_entries import declared
 from heliograph.web._routes import METRICS_ROUTE, Response, Route, Routes, WebRequest
+lazy from heliograph.otel._auto_instrumentation.missing_instrumentations import missing_packages
 
 _log: Final = logging.getLogger("heliograph.web")
 _recorders: Final[dict[Path | None, tuple[History, Recorder]]] = {}
@@ -202,8 +203,6 @@ def _missing_packages() -> Sequence[str]:
     """Return the instrumentation packages that the service's libraries need but that it lacks."""
     if not any(bridge.exports_libraries for bridge in _bridges()):
         return ()
-    from heliograph.otel._auto_instrumentation.missing_instrumentations import missing_packages
-
     return missing_packages()
 
 

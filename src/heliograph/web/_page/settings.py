@@ -21,6 +21,8 @@ from heliograph._util.records import FrozenRecord
 from heliograph.metrics._aggregate import attached
 from heliograph.metrics._shared.directory import check_directory
 from heliograph.metrics.errors import DirectoryError
+lazy from heliograph.otel._settings.configuration import MULTIPROCESS_DIR_ENV_VAR
+lazy from heliograph.otel._settings.variable_parsing import Environment
 
 _TOKEN_VARIABLE: Final = "HELIOGRAPH_PAGE_TOKEN"  # noqa: S105 - the name, not the token
 _MIN_TOKEN_LENGTH: Final = 16
@@ -84,10 +86,6 @@ class Page(FrozenRecord):
 
     def named(self) -> Path | None:
         """Return the explicitly configured data directory, or None if there is none."""
-        # Imported lazily, because `heliograph.web` serves metrics without the otel extra.
-        from heliograph.otel._settings.configuration import MULTIPROCESS_DIR_ENV_VAR
-        from heliograph.otel._settings.variable_parsing import Environment
-
         shared = (
             aggregate.workers.directory for aggregate in attached() if aggregate.workers is not None
         )

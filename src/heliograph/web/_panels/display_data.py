@@ -6,7 +6,7 @@ from __future__ import annotations
 import hashlib
 import math
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph._plain import Limits, Plain, pairs, plain, rendered
 from heliograph._secret_patterns.scanner import SecretScanner, redact_text
@@ -27,11 +27,10 @@ from heliograph.web._panels.stack_traces import (
     sole_group_member,
 )
 
-if TYPE_CHECKING:
-    _Span: TypeAlias = Mapping[str, Any]
-    """The result of `span`, or a summary of it."""
-    _SpanEvent: TypeAlias = tuple[int, str, Mapping[str, Any]]
-    """The time, name and attributes of a span event."""
+type _Span = Mapping[str, Any]
+"""The result of `span`, or a summary of it."""
+type _SpanEvent = tuple[int, str, Mapping[str, Any]]
+"""The time, name and attributes of a span event."""
 
 # Long strings are searched for secrets up to this length before they are truncated.
 _MAX_REDACTED_LENGTH: Final = 8192

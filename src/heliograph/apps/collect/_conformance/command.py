@@ -14,13 +14,11 @@ import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.hosts import reachable
 from heliograph.apps.collect._started_program import sitecustomize
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect import Address, Receiver
+lazy from heliograph.apps.collect import Address, Receiver
 
 # Per-signal endpoints would override ours, and the credentials are meant for another collector.
 _REMOVED_SUFFIXES: Final = ("ENDPOINT", "HEADERS", "CERTIFICATE", "CLIENT_KEY", "INSECURE")

@@ -10,14 +10,12 @@ import re
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.files.problems import shorten
 from heliograph._util.files.reading_and_writing import decoded, read_bytes, write_bytes
+from heliograph.apps.collect._conformance.expected import SignalKind
 from heliograph.apps.collect._conformance.finding_levels import RULES, Level
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect._conformance.expected import SignalKind
 
 MAX_FINDINGS: Final = 500
 """The maximum number of distinct findings, which keeps a report below 1 MB."""

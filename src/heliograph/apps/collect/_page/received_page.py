@@ -12,7 +12,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import Any, Final, Self
 
 from heliograph.apps._http.asgi_server import HttpServer, in_thread
 from heliograph.apps._http.path_token import announce_page, protect_page
@@ -26,9 +26,7 @@ from heliograph.web._page.generated_token import load_token
 from heliograph.web._page.live_page import create_redactor, shown_catalogs
 from heliograph.web._page.page_routes import page_routes
 from heliograph.web._page.settings import create_temporary_directory, restore_directory
-
-if TYPE_CHECKING:
-    from heliograph.apps.collect._receiver import Address
+lazy from heliograph.apps.collect._receiver import Address
 
 _log: Final = logging.getLogger("heliograph.web")
 _PRUNE_INTERVAL_S: Final = 10.0

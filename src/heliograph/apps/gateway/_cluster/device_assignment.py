@@ -19,14 +19,12 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple, TypeAlias
 
 from heliograph.modboss.codecs import Codec
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._config.gateway_config import DeviceConfig, GatewayConfig
-    from heliograph.modboss import Mapping as ModbusMapping
-    from heliograph.modboss import Schema
+lazy from heliograph.apps.gateway._config.gateway_config import DeviceConfig, GatewayConfig
+lazy from heliograph.modboss import Mapping as ModbusMapping
+lazy from heliograph.modboss import Schema
 
 # Register contents that tell any two encodings apart: small numbers, single bits and extremes.
 _SAMPLES: Final = (*range(32), *(1 << bit for bit in range(5, 16)), 0x7FFF, 0xFFFF, 0x4142)

@@ -9,13 +9,11 @@ from __future__ import annotations
 
 import os
 from hashlib import blake2b
-from typing import TYPE_CHECKING, NamedTuple, TypedDict
+from typing import NamedTuple, TypedDict
 
 from heliograph.apps.gateway._cluster.device_assignment import identity
 from heliograph.modboss._transports import redact_password
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._config.gateway_config import DeviceConfig, GatewayConfig
+lazy from heliograph.apps.gateway._config.gateway_config import DeviceConfig, GatewayConfig
 
 
 class DeviceFingerprint(TypedDict):

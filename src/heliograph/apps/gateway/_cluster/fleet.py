@@ -7,18 +7,15 @@ import asyncio
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import AsyncExitStack, suppress
-from typing import TYPE_CHECKING
 
 from heliograph.apps.gateway import _events as events
 from heliograph.apps.gateway._alarms import Alarm, AlarmWatch
 from heliograph.apps.gateway._cluster.device_assignment import Sharing, assigned_devices, identities
 from heliograph.apps.gateway._cluster.peers import Peers, check_membership, make_node
 from heliograph.apps.gateway._config.gateway_config import GatewayConfig
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._writes.set_points import SetPoints
-    from heliograph.apps.gateway._writes.write_state import SetPoint
-    from heliograph.partisan import Node
+lazy from heliograph.apps.gateway._writes.set_points import SetPoints
+lazy from heliograph.apps.gateway._writes.write_state import SetPoint
+lazy from heliograph.partisan import Node
 
 
 class Fleet:

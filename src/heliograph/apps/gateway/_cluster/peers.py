@@ -26,7 +26,7 @@ import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.files.problems import FileProblem
 from heliograph.apps.gateway._alarms import Alarm
@@ -54,10 +54,8 @@ from heliograph.partisan import (
     UnknownNodeError,
 )
 from heliograph.partisan._transport.statefile import StateFile
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._writes.set_points import SetPoints
-    from heliograph.apps.gateway._writes.write_state import SetPoint
+lazy from heliograph.apps.gateway._writes.set_points import SetPoints
+lazy from heliograph.apps.gateway._writes.write_state import SetPoint
 
 INBOX: Final = "heliograph_gateway"
 """The inbox for messages between gateways."""

@@ -7,6 +7,8 @@ import json
 from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
+lazy import yaml
+
 _UNSUPPORTED_LAYOUT: Final = "the layout of its `devices` section is not supported"
 _UNSUPPORTED_SYNTAX: Final = "it has syntax that cannot be edited, such as a tab or an unquoted `?`"
 
@@ -17,8 +19,6 @@ def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
     Raises:
         ValueError: The file's layout doesn't allow a safe insertion.
     """
-    import yaml
-
     try:
         root: Any = yaml.compose(text)
     except yaml.YAMLError:  # the gateway uses libyaml, which accepts more
@@ -50,8 +50,6 @@ def with_devices(text: str, devices: Mapping[str, Sequence[str]]) -> str:
 
 
 def _flow_style(lines: Sequence[str]) -> str:
-    import yaml
-
     return json.dumps(yaml.safe_load("\n".join(lines)), ensure_ascii=False)[1:-1]
 
 

@@ -9,16 +9,14 @@ import struct
 from collections.abc import Iterator
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, Final, cast
+from typing import Any, Final, cast
 
 from heliograph._plain import digits
 from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.scalar_shapes import ValidatedMapping
 from heliograph.modboss.codecs._bits import Part
 from heliograph.modboss.codecs._enums_and_flags import Choice, NamedFlags
-
-if TYPE_CHECKING:
-    from heliograph.modboss import Mapping, Schema
+lazy from heliograph.modboss import Mapping, Schema
 
 # The built-in codecs for strings, addresses and timestamps, which can't be compared with a limit.
 _WITHOUT_NUMBERS: Final = frozenset(

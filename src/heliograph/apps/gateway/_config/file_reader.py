@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import Telemetry
 from heliograph._plain import digits
@@ -62,9 +62,9 @@ from heliograph.modboss._schemas.likely_mistakes import tolerate_ambiguities
 from heliograph.modboss._transports import unit_problem
 from heliograph.modboss.profiles import named_schema
 from heliograph.store import DiskBuffer
-
-if TYPE_CHECKING:
-    from heliograph.modboss import Ignore
+lazy from heliograph.modboss import Ignore
+lazy from heliograph.partisan._cluster_secret import ENVIRONMENT_VARIABLE, load_keyring
+lazy from heliograph.partisan._listen_policy import check_listen_address
 
 
 def load(path: str | os.PathLike[str]) -> GatewayConfig:
@@ -478,9 +478,6 @@ class _ConfigBuilder:
 
     def _check_cluster_access(self, entry: ValidatedMapping) -> None:
         """Apply the node's rule without resolving names, since this may be another machine."""
-        from heliograph.partisan._cluster_secret import ENVIRONMENT_VARIABLE
-        from heliograph.partisan._listen_policy import check_listen_address
-
         listen = entry.get("listen", "")
         if listen and is_host(split_address(listen)[0]):  # otherwise, an error is already reported
             with self._faults_at(entry.where_of("listen")):
@@ -495,8 +492,6 @@ class _ConfigBuilder:
 
     def _cluster_secret(self, entry: ValidatedMapping) -> tuple[bytes, ...] | None:
         """Read the keys in `secret_file`, and validate them or else the environment variable."""
-        from heliograph.partisan._cluster_secret import load_keyring
-
         keys = None
         with self._faults_at(entry.where_of("secret_file")):
             if name := entry.get("secret_file"):

@@ -4,14 +4,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._tools.importers.proposed_device_file import inline_yaml
 from heliograph.apps.gateway._config.new_file import Entries
 from heliograph.modboss._transports import transport_from_url, unit_problem
-
-if TYPE_CHECKING:
-    from heliograph._tools.importers.configured_devices import ConfiguredDevice
+lazy from heliograph._tools.importers.configured_devices import ConfiguredDevice
 
 _MAX_INTERVAL_S: Final = 86400.0
 """The longest poll interval that a gateway file allows."""

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import count
 from shlex import quote
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph import EMPTY
 from heliograph._tools.plausibility import inspect, summaries
@@ -17,10 +17,8 @@ from heliograph.apps.gateway._config.gateway_config import DeviceConfig
 from heliograph.modboss import AsyncDevice, ModbossError
 from heliograph.modboss._transports import full_url, with_other_framing
 from heliograph.modboss.profiles import find_devices
-
-if TYPE_CHECKING:
-    from heliograph.modboss import Transport
-    from heliograph.modboss.profiles import Identification, Profile
+lazy from heliograph.modboss import Transport
+lazy from heliograph.modboss.profiles import Identification, Profile
 
 _FOOTER: Final = """\
 

@@ -9,7 +9,7 @@ from contextlib import suppress
 from decimal import Decimal
 from math import isnan
 from numbers import Integral
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._plain import digits
 from heliograph.apps.gateway._config.gateway_config import WriteRule
@@ -17,9 +17,7 @@ from heliograph.apps.gateway._exception_codes import ILLEGAL_VALUE, RefusedError
 from heliograph.modboss import ModbossError
 from heliograph.modboss._schemas.value_parsing import parse_for_mapping
 from heliograph.modboss.codecs._enums_and_flags import Enumeration
-
-if TYPE_CHECKING:
-    from heliograph.modboss import Mapping, Schema
+lazy from heliograph.modboss import Mapping, Schema
 
 _MAX_VALUE_CHARS: Final = 250
 """The maximum length of a value in an event, which fits the longest string a device can hold."""

@@ -5,14 +5,12 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Collection, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from heliograph.apps.gateway._config.gateway_config import DeviceConfig, differing_options
 from heliograph.apps.gateway._retries import retry_policy
 from heliograph.modboss import AsyncDevice
-
-if TYPE_CHECKING:
-    from heliograph.modboss import Link
+lazy from heliograph.modboss import Link
 
 
 def configure_link(link: Link, devices: Collection[DeviceConfig]) -> None:

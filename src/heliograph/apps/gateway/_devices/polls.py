@@ -7,7 +7,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Final, Literal, Self, TypeAlias
+from typing import Any, Final, Literal, Self, TypeAlias
 
 from heliograph import modboss
 from heliograph._tools import plausibility
@@ -25,10 +25,8 @@ from heliograph.apps.gateway._events import (
 from heliograph.apps.gateway._fault_isolation import FaultIsolator
 from heliograph.apps.gateway._retries import retry_policy
 from heliograph.apps.gateway._shared_link import SharedLink, shared_device_of
-from heliograph.modboss import Link, Polling
-
-if TYPE_CHECKING:
-    from heliograph.modboss import AsyncDevice, PollGroup, Update
+from heliograph.modboss import AsyncDevice, Link, Polling
+lazy from heliograph.modboss import PollGroup, Update
 
 _OVERLOAD_WINDOW_S: Final = 60.0
 """How long readings are counted per overload check. Chosen to outlast a few timeouts."""

@@ -7,7 +7,7 @@ import enum
 import ipaddress
 import time
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, cast
+from typing import Any, Final, Literal, NamedTuple, cast
 
 from heliograph.apps.gateway._config.alarm_limits import labels
 from heliograph.apps.gateway._config.gateway_config import MAX_BITS
@@ -18,9 +18,7 @@ from heliograph.apps.gateway._events import (
     DeviceChangedMetadata,
     DeviceStatusMetadata,
 )
-
-if TYPE_CHECKING:
-    from heliograph.modboss import Mapping as ModbusMapping
+lazy from heliograph.modboss import Mapping as ModbusMapping
 
 NO_BITS: Final = "none"
 """The text for a bit set in which no bit is set."""

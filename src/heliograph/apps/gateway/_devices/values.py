@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final, Protocol, cast
+from typing import Any, Final, Protocol, cast
 
 from heliograph.apps.gateway._config.alarm_limits import to_finite_float
 from heliograph.apps.gateway._config.gateway_config import DeviceConfig, Group
@@ -26,9 +26,7 @@ from heliograph.apps.gateway._events import (
 )
 from heliograph.apps.gateway._tags import tag_key
 from heliograph.modboss.profiles._vocabulary import QUANTITIES, meaning
-
-if TYPE_CHECKING:
-    from heliograph.modboss import AsyncDevice, Schema, Update
+lazy from heliograph.modboss import AsyncDevice, Schema, Update
 
 _ROUNDING_MARGIN: Final = 1 + 1e-7
 """Widens a dead band, because in floats, 20.1 - 20.0 exceeds 0.1, but 20.2 - 20.1 doesn't."""

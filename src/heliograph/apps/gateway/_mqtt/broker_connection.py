@@ -19,12 +19,13 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from paho.mqtt.client import MQTT_ERR_SUCCESS, Client
 from paho.mqtt.enums import CallbackAPIVersion
 
+lazy from heliograph.apps.gateway._config.gateway_config import Mqtt
+lazy from heliograph.apps.gateway._mqtt.offline_buffer import Reading
+
 if TYPE_CHECKING:
     from paho.mqtt.client import MQTTMessage, SocketLike
     from paho.mqtt.reasoncodes import ReasonCode
 
-    from heliograph.apps.gateway._config.gateway_config import Mqtt
-    from heliograph.apps.gateway._mqtt.offline_buffer import Reading
 
 _KEEPALIVE_S: Final = 15
 """The MQTT keepalive interval. The broker publishes the gateway's last will after 1.5 times this

@@ -22,13 +22,11 @@ import os
 from collections.abc import AsyncIterator, Collection
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph._util.files.appending import lock
 from heliograph._util.files.reading_and_writing import write_bytes
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._config.gateway_config import GatewayConfig
+lazy from heliograph.apps.gateway._config.gateway_config import GatewayConfig
 
 _LOCK_RETRY_INTERVAL_S: Final = 0.5
 

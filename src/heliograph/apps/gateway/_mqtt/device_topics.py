@@ -12,13 +12,11 @@ import logging
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._config.gateway_config import DeviceConfig
-    from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection, Message
+lazy from heliograph.apps.gateway._config.gateway_config import DeviceConfig
+lazy from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection, Message
 
 _QUIET_INTERVALS: Final = 2
 """How many states a removed device must miss, since it may have moved to another gateway."""

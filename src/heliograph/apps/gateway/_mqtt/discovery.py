@@ -12,17 +12,15 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import modboss
 from heliograph.apps.gateway._config.gateway_config import GatewayConfig, Mqtt
 from heliograph.apps.gateway._mqtt import home_assistant
 from heliograph.apps.gateway._mqtt.entities import has_running_sum, series_of
 from heliograph.apps.gateway._mqtt.missed_hours import Total
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection, Message
-    from heliograph.apps.gateway._mqtt.latest_values import DeviceValues
+lazy from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection, Message
+lazy from heliograph.apps.gateway._mqtt.latest_values import DeviceValues
 
 _ECHO_TIMEOUT_S: Final = 15.0
 """How long the broker has to echo a discovery message before its ACL is assumed to block it."""

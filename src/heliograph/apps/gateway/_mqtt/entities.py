@@ -11,7 +11,7 @@ import json
 import re
 from collections.abc import Iterator
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph._tools.importers.cells import CASE_SENSITIVE_UNITS, ucum
 from heliograph.apps.gateway._config.alarm_limits import labels
@@ -20,9 +20,7 @@ from heliograph.apps.gateway._mqtt.device_classes import device_class
 from heliograph.modboss._schemas.value_types import BOOLEAN_QUANTITIES
 from heliograph.modboss.profiles._classification import METERED_QUANTITIES, classify
 from heliograph.modboss.profiles._vocabulary import meaning
-
-if TYPE_CHECKING:
-    from heliograph.modboss import Mapping
+lazy from heliograph.modboss import Mapping
 
 
 class _Unit(NamedTuple):

@@ -7,14 +7,12 @@ import time
 from collections import deque
 from collections.abc import Iterable
 from itertools import takewhile
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from heliograph.apps.gateway._writes.write_queue import STALE_AFTER_S
 from heliograph.apps.gateway._writes.write_state import MIN_CLOCK_OFFSET_S
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._config.gateway_config import DeviceConfig
-    from heliograph.apps.gateway._writes.write_state import SetPoint
+lazy from heliograph.apps.gateway._config.gateway_config import DeviceConfig
+lazy from heliograph.apps.gateway._writes.write_state import SetPoint
 
 _MAX_COMMANDS: Final = 1000
 """Chosen to exceed what a site sends during a handover. Beyond that, the oldest are discarded."""

@@ -11,15 +11,13 @@ import hashlib
 import re
 from collections.abc import Callable, Iterable, Mapping
 from importlib.metadata import version
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import modboss
 from heliograph.apps.gateway._config.gateway_config import DeviceConfig
 from heliograph.apps.gateway._mqtt.entities import entities, series_of
 from heliograph.modboss.profiles._classification import default_display_name
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._mqtt.latest_values import DeviceValues
+lazy from heliograph.apps.gateway._mqtt.latest_values import DeviceValues
 
 DISCOVERY_TOPICS: Final = "homeassistant/device/+/config"
 

@@ -5,12 +5,10 @@ from __future__ import annotations
 
 import datetime as dt
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from heliograph.apps.gateway._devices.states import NO_BITS
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._devices.readings import DeviceReading, Value
+lazy from heliograph.apps.gateway._devices.readings import DeviceReading, Value
 
 
 @dataclass(slots=True)

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from heliograph.apps.gateway._events import READINGS_DROPPED
 from heliograph.apps.gateway._mqtt.buffer_directory import (
@@ -24,9 +24,7 @@ from heliograph.apps.gateway._mqtt.buffer_directory import (
     lock_directory,
 )
 from heliograph.store import _clock_correction as clock
-
-if TYPE_CHECKING:
-    from heliograph.store import DiskBuffer
+lazy from heliograph.store import DiskBuffer
 
 _MAX_FILE_READINGS: Final = 2000
 _MAX_FILE_BYTES: Final = 2**20

@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import modboss
 from heliograph._util.backoff import exponential_backoff
@@ -40,9 +40,7 @@ from heliograph.apps.gateway._mqtt.home_assistant import DISCOVERY_TOPICS
 from heliograph.apps.gateway._mqtt.latest_values import DeviceValues
 from heliograph.apps.gateway._mqtt.missed_hours import MissedHours
 from heliograph.apps.gateway._mqtt.offline_buffer import OfflineBuffer, Reading
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._writes.set_points import SetPoints
+lazy from heliograph.apps.gateway._writes.set_points import SetPoints
 
 _INITIAL_BACKOFF_S: Final = 1.0
 _MAX_BACKOFF_S: Final = 30.0

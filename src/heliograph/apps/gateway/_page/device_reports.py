@@ -7,7 +7,7 @@ import math
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Final, Literal, cast
+from typing import Any, Final, Literal, cast
 from weakref import WeakKeyDictionary
 
 from heliograph import modboss
@@ -28,12 +28,10 @@ from heliograph.apps.gateway._page.traffic import STALE_AFTER_S
 from heliograph.apps.gateway._page.value_layout import ValueLayout
 from heliograph.modboss.errors import WrongCountError
 from heliograph.modboss.faults import CorruptReplyError, DesyncError, ExceptionReplyError
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._alarms import AlarmWatch
-    from heliograph.apps.gateway._cluster.fleet import Fleet
-    from heliograph.apps.gateway._devices.polls import Polls, Status
-    from heliograph.modboss._poll_groups import PollGroup
+lazy from heliograph.apps.gateway._alarms import AlarmWatch
+lazy from heliograph.apps.gateway._cluster.fleet import Fleet
+lazy from heliograph.apps.gateway._devices.polls import Polls, Status
+lazy from heliograph.modboss._poll_groups import PollGroup
 
 OVERVIEW_VALUES: Final = 4
 """The number of values per device in the overview."""

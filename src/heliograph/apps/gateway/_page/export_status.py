@@ -6,16 +6,14 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Iterator, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 from urllib.parse import urlsplit
 
 from heliograph._util.formatting import format_duration
 from heliograph._util.hosts import format_address
 from heliograph.apps.gateway._export_settings import settings
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._config.gateway_config import GatewayConfig
-    from heliograph.apps.gateway._mqtt.publisher import Publisher
+lazy from heliograph.apps.gateway._config.gateway_config import GatewayConfig
+lazy from heliograph.apps.gateway._mqtt.publisher import Publisher
 
 _BACKLOG_THRESHOLD_S: Final = 10.0
 """The age at which buffered data counts as a backlog, chosen to exceed the normal batch delay."""

@@ -9,7 +9,7 @@ import logging
 import os
 import re
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from heliograph._util.hosts import format_address, reachable, split_address
 from heliograph.apps._http.endpoint import Endpoint
@@ -18,10 +18,8 @@ from heliograph.web._asgi import Application, AsgiApplication
 from heliograph.web._page.generated_token import GeneratedToken, load_token
 from heliograph.web._panels import File, file_route, page_files
 from heliograph.web._routes import HEADERS, Response, Route, Routes, WebRequest
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._config.gateway_config import PageSettings
-    from heliograph.apps.gateway._page.page_state import PageState
+lazy from heliograph.apps.gateway._config.gateway_config import PageSettings
+lazy from heliograph.apps.gateway._page.page_state import PageState
 
 _T = TypeVar("_T")
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import cached_property, partial
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.apps.gateway._config.gateway_config import GatewayConfig
 from heliograph.apps.gateway._config.written_values import format_value
@@ -26,14 +26,12 @@ from heliograph.apps.gateway._page.event_stats import EventStats, device_address
 from heliograph.apps.gateway._page.failover import carry_over_state
 from heliograph.apps.gateway._page.traffic import Report, Traffic, to_rows
 from heliograph.apps.gateway._page.value_history import ValueHistory
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._alarms import AlarmWatch
-    from heliograph.apps.gateway._cluster.fleet import Fleet
-    from heliograph.apps.gateway._component_health import ComponentHealth
-    from heliograph.apps.gateway._devices.polls import Polls
-    from heliograph.apps.gateway._page.export_status import ExportStatusReporter
-    from heliograph.apps.gateway._writes.write_state import SetPoint
+lazy from heliograph.apps.gateway._alarms import AlarmWatch
+lazy from heliograph.apps.gateway._cluster.fleet import Fleet
+lazy from heliograph.apps.gateway._component_health import ComponentHealth
+lazy from heliograph.apps.gateway._devices.polls import Polls
+lazy from heliograph.apps.gateway._page.export_status import ExportStatusReporter
+lazy from heliograph.apps.gateway._writes.write_state import SetPoint
 
 _log: Final = logging.getLogger("heliograph.gateway")
 

@@ -7,14 +7,12 @@ import re
 from collections import Counter
 from collections.abc import Collection, Iterable
 from enum import IntEnum, auto
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.apps.gateway._config.alarm_limits import labels
 from heliograph.modboss.profiles._classification import classify, is_qualified, standard_names
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._page.entries import ValueAttributes
-    from heliograph.modboss import Schema
+lazy from heliograph.apps.gateway._page.entries import ValueAttributes
+lazy from heliograph.modboss import Schema
 
 _LEADING_QUANTITIES: Final = ("power", "battery", "energy", "temperature")
 """A device's card starts with one value of each of these quantities."""

@@ -10,7 +10,7 @@ import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from ipaddress import IPv4Network, IPv6Network, ip_address
-from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 
 from heliograph._util.hosts import split_address
 from heliograph.apps.gateway._events import (
@@ -31,9 +31,7 @@ from heliograph.apps.gateway._writes.write_queue import Origin
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.request_pdus import exception_response
 from heliograph.modboss._links.served_requests import serve_span
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._shared_link import Source
+lazy from heliograph.apps.gateway._shared_link import Source
 
 _HEADER: Final = struct.Struct(">HHHB")
 _MAX_FRAME_LENGTH: Final = 254

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Collection, Mapping, Sequence
 from ipaddress import IPv4Network, IPv6Network
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.apps.gateway._config.gateway_config import DeviceConfig, Serve
 from heliograph.apps.gateway._exception_codes import (
@@ -27,11 +27,9 @@ from heliograph.apps.gateway._shared_link import (
 from heliograph.apps.gateway._writes.block_writes import BlockWrite
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.request_pdus import parse, read_response
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._writes.set_points import SetPoints
-    from heliograph.apps.gateway._writes.write_queue import Origin
-    from heliograph.modboss import AsyncDevice, PollGroup
+lazy from heliograph.apps.gateway._writes.set_points import SetPoints
+lazy from heliograph.apps.gateway._writes.write_queue import Origin
+lazy from heliograph.modboss import AsyncDevice, PollGroup
 
 _ECHOED_WRITES: Final = fc.SINGLE_WRITES | {fc.MASK_WRITE_REGISTER}
 """The function codes whose response repeats the whole request."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING
 
 from heliograph.apps.gateway._config.alarm_limits import to_finite_float
 from heliograph.apps.gateway._exception_codes import (
@@ -19,11 +18,9 @@ from heliograph.apps.gateway._exception_codes import (
 from heliograph.apps.gateway._meter_registers import DeviceValues, Meter, conversion_factor
 from heliograph.modboss import ModbossError
 from heliograph.modboss._links.request_pdus import parse, read_response
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._shared_link import Source
-    from heliograph.apps.gateway._writes.write_queue import Origin
-    from heliograph.modboss import PollGroup
+lazy from heliograph.apps.gateway._shared_link import Source
+lazy from heliograph.apps.gateway._writes.write_queue import Origin
+lazy from heliograph.modboss import PollGroup
 
 
 class ServedMeter:

@@ -9,15 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph.apps.gateway._exception_codes import ILLEGAL_FUNCTION, ILLEGAL_VALUE, RefusedError
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss.codecs._numbers import Number
-
-if TYPE_CHECKING:
-    from heliograph.modboss import Mapping
+lazy from heliograph.modboss import Mapping
 
 _ALL_BITS: Final = 0xFFFF
 

@@ -9,7 +9,7 @@ forwarded ones. On a device without function 22, a changed bit relies on one rea
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from heliograph.apps.gateway._config.gateway_config import DeviceConfig, WriteRule
 from heliograph.apps.gateway._config.written_values import (
@@ -26,10 +26,8 @@ from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss.codecs._bits import BitChange
 from heliograph.modboss.errors import BatchTooLargeError
 from heliograph.modboss.faults import IllegalFunctionError
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._writes.block_writes import BlockWrite
-    from heliograph.modboss import AsyncDevice, Schema, Unit
+lazy from heliograph.apps.gateway._writes.block_writes import BlockWrite
+lazy from heliograph.modboss import AsyncDevice, Schema, Unit
 
 
 def is_readable(device: AsyncDevice[Any], name: str) -> bool:

@@ -20,7 +20,7 @@ from collections.abc import (
 )
 from contextlib import nullcontext, suppress
 from dataclasses import replace
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import modboss
 from heliograph.apps.gateway._config.gateway_config import GatewayConfig
@@ -62,12 +62,9 @@ from heliograph.modboss._links.demotion import extend_turn
 from heliograph.modboss._links.restarts import Restart
 from heliograph.modboss._links.scheduler import is_deferrable
 from heliograph.store._clock_correction import uptime
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._writes.set_point_store import Key, SetPointStore
-    from heliograph.modboss import AsyncDevice
-    from heliograph.modboss._links.demotion import Silence
-
+lazy from heliograph.apps.gateway._writes.set_point_store import Key, SetPointStore
+lazy from heliograph.modboss import AsyncDevice
+lazy from heliograph.modboss._links.demotion import Silence
 
 _STALL_THRESHOLD_S: Final = 5.0
 """A longer gap between ticks means that this process stalled, so another gateway may have taken

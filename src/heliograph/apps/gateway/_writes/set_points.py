@@ -22,7 +22,7 @@ from collections.abc import (
 )
 from contextlib import asynccontextmanager, contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
 
 from heliograph import EMPTY, modboss
 from heliograph.apps.gateway._config.gateway_config import DeviceConfig, GatewayConfig
@@ -55,10 +55,7 @@ from heliograph.apps.gateway._writes.write_reports import RejectionReporter, rep
 from heliograph.apps.gateway._writes.write_state import Plan, SetPoint, Write
 from heliograph.modboss import DeviceError, ModbossError
 from heliograph.modboss._schemas.value_parsing import parse_value
-
-if TYPE_CHECKING:
-    from heliograph.modboss import AsyncDevice
-
+lazy from heliograph.modboss import AsyncDevice
 
 TICK_INTERVAL_S = 1.0
 """How often the leases are scanned for work that is due."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import logging
 import time
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from heliograph.apps.gateway._config.gateway_config import REPEATS_ADVICE
 from heliograph.apps.gateway._config.written_values import (
@@ -30,10 +30,7 @@ from heliograph.apps.gateway._exception_codes import (
 )
 from heliograph.apps.gateway._fault_isolation import FaultIsolator
 from heliograph.modboss import ModbossError
-
-if TYPE_CHECKING:
-    from heliograph.apps.gateway._writes.write_state import SetPoint, Step
-
+lazy from heliograph.apps.gateway._writes.write_state import SetPoint, Step
 
 _REPORT_INTERVAL_S: Final = 3600.0
 """How long duplicate reports of a rejected write are suppressed, since clients keep retrying."""

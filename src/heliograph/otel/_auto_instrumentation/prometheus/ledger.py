@@ -15,7 +15,7 @@ from copy import copy
 from importlib import import_module
 from itertools import accumulate, pairwise
 from math import isfinite
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, get_args
+from typing import Any, Final, Literal, NamedTuple, get_args
 
 from heliograph.metrics import MetricPoints
 from heliograph.otel._auto_instrumentation.prometheus.collectors import report
@@ -32,8 +32,7 @@ from heliograph.otel._auto_instrumentation.prometheus.internals import (
 )
 from heliograph.otel._process.hooks import guarded
 
-if TYPE_CHECKING:
-    _Key = tuple[str, str]
+type _Key = tuple[str, str]
 
 _Destination = Literal["cumulative", "delta", "shared"]
 """Where totals are counted: in an export with that temporality, or in the shared directory."""

@@ -22,14 +22,12 @@ from the highest evicted ID.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from heliograph.partisan._protocol.heliograph_marks import read_epoch
 from heliograph.partisan.wire import Atom
 from heliograph.partisan.wire._messages import Disconnection
-
-if TYPE_CHECKING:
-    from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
+lazy from heliograph.partisan._protocol.overlay.settings import HyParViewConfig
 
 NEVER: Final = Disconnection(1, 0)
 """The ID that Erlang Partisan echoes if there has been no disconnect."""

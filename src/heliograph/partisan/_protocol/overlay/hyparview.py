@@ -31,7 +31,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final
+lazy from random import Random
 
 from heliograph.partisan import overlay as on
 from heliograph.partisan._protocol.overlay.history import LEAVING
@@ -70,10 +71,6 @@ from heliograph.partisan.wire._messages import (
     Shuffle,
     ShuffleReply,
 )
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 HIGH: Final = Atom("high")
 """Priority of a neighbor request that must be accepted, such as one from an isolated node."""

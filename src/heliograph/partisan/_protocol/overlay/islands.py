@@ -16,15 +16,12 @@ random, because the island would fall apart if all members did so.
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING
 
 from heliograph.partisan._protocol.node_states import run_of
 from heliograph.partisan._protocol.overlay.sampling import draw
 from heliograph.partisan.overlay import Effect, Peek, SetTimer
 from heliograph.partisan.wire import Atom, NodeSpec, Term, TermMap
-
-if TYPE_CHECKING:
-    from heliograph.partisan._protocol.overlay.views import Neighborhood
+lazy from heliograph.partisan._protocol.overlay.views import Neighborhood
 
 
 class Islands:

@@ -36,16 +36,13 @@ send messages, and `HyParView` handles the responses.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
 
 from heliograph.partisan._protocol.overlay.history import insert_bounded
 from heliograph.partisan._protocol.overlay.sampling import draw
 from heliograph.partisan.overlay import Effect, Send
 from heliograph.partisan.wire import Atom, NodeSpec
 from heliograph.partisan.wire._messages import Join, Shuffle
-
-if TYPE_CHECKING:
-    from heliograph.partisan._protocol.overlay.views import Neighborhood
+lazy from heliograph.partisan._protocol.overlay.views import Neighborhood
 
 _MIN_MASS_FAILURE_LOSSES = 2  # minimum number of lost neighbors that counts as a mass failure
 

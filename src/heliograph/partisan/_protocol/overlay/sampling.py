@@ -6,10 +6,7 @@ The bias is less than one in 2**40, which doesn't matter for selecting neighbors
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from random import Random
+lazy from random import Random
 
 
 def draw[T](random: Random, items: list[T], count: int) -> list[T]:

@@ -33,7 +33,8 @@ import warnings
 from abc import abstractmethod
 from collections.abc import Collection
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from typing import Final
+lazy from random import Random
 
 from heliograph._util.public_classes import set_module
 from heliograph.erlang._terms import term_map
@@ -66,10 +67,6 @@ from heliograph.partisan.wire._messages import (
     ReplaceSubscription,
     ScampPing,
 )
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 _SECOND: Final = 1_000_000_000
 _MILLION: Final = 1_000_000

@@ -18,7 +18,8 @@ from __future__ import annotations
 from abc import abstractmethod
 from collections import deque
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import Final, NamedTuple
+lazy from random import Random
 
 from heliograph.erlang._terms import term_map
 from heliograph.partisan._protocol.overlay.history import NodeHistory
@@ -26,10 +27,6 @@ from heliograph.partisan._protocol.overlay.sampling import draw
 from heliograph.partisan._protocol.overlay.settings import HyParViewConfig, HyParViewStatistics
 from heliograph.partisan.overlay import Effect, Overlay
 from heliograph.partisan.wire import Atom, NodeSpec, Term
-
-if TYPE_CHECKING:
-    from random import Random
-
 
 _STATE: Final = Atom("state")
 

@@ -22,7 +22,7 @@ The wire format is Erlang Partisan's, although its own implementation crashes on
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from heliograph.partisan._protocol.overlay.settings import XBotConfig
 from heliograph.partisan.overlay import Connect, Effect, Send, SetTimer
@@ -36,9 +36,7 @@ from heliograph.partisan.wire._messages import (
     Switch,
     SwitchReply,
 )
-
-if TYPE_CHECKING:
-    from heliograph.partisan._protocol.overlay.views import Neighborhood
+lazy from heliograph.partisan._protocol.overlay.views import Neighborhood
 
 __all__ = ["SPEAKERS", "XBot", "XBotConfig"]
 
