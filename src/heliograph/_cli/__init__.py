@@ -9,8 +9,11 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Sequence
+lazy from importlib.metadata import version
 
 from heliograph._cli.exit_codes import ExitCode
+lazy from heliograph._cli.missing_packages import hint
+lazy from heliograph.apps._process_signals import SIGNALS
 
 __all__ = ["ExitCode", "main"]
 
@@ -26,21 +29,15 @@ def main(arguments: Sequence[str] | None = None) -> int:
     """
     _open_closed_streams()
     if arguments is None and sys.argv[1:2] == ["gateway"]:
-        # The imports below take about a second, during which a SIGHUP would kill the gateway.
-        from heliograph.apps._process_signals import SIGNALS
-
+        # The command's imports take about a second, during which a SIGHUP would kill the gateway.
         SIGNALS.hold()
     try:
         from heliograph._cli.root import root
     except ModuleNotFoundError as error:
         if error.name != "click":
             raise
-        from heliograph._cli.missing_packages import hint
-
         called = (sys.argv[1:] if arguments is None else [*arguments])[:1]
         if called == ["--version"]:
-            from importlib.metadata import version
-
             sys.stdout.write(f"heliograph {version('heliograph')}\n")
             return ExitCode.OK
         sys.stderr.write(f"heliograph: {hint(''.join(called), 'click')}\n")

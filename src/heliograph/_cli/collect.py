@@ -142,8 +142,6 @@ def collect(
     Prints traces as trees, metrics as tables and logs as lines. With --catalog, it reports
     violations instead and fails on errors. If COMMAND is given, it runs until COMMAND exits.
     """
-    from heliograph.apps.collect._receiver import Receiver
-
     http_address, grpc_address = _addresses(ctx, http, grpc, free=bool(command))
     if validation_requested(ctx, options):
         if web is not None:
@@ -265,8 +263,6 @@ def _addresses(
 
 
 def _parse_address(ctx: click.Context, option: str, text: str, port: int) -> Address | None:
-    from heliograph.apps.collect._receiver import Address
-
     if text == "off":
         return None
     try:
@@ -452,8 +448,6 @@ def _live_page(
     if listen is None:
         yield put
         return
-    from heliograph.apps.collect._receiver import Address
-
     register_command(command)
     with ExitStack() as opened:
         try:

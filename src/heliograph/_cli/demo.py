@@ -22,6 +22,7 @@ from heliograph.apps._process_signals import HANG_UP
 lazy from heliograph.apps._demo import Demo, checks
 lazy from heliograph.apps._demo.checks import summarize_checks
 lazy from heliograph.apps._demo.terminal import render_live_view, result_label, seen_events, summary
+lazy from heliograph.apps._demo.web import play_with_page
 lazy from heliograph.apps.collect._receiver import Address
 lazy from heliograph.otel import ConfigurationError
 lazy from heliograph.otel._settings.configuration import Options, resolve_settings
@@ -148,8 +149,6 @@ def _run_demo(
         if web is None:
             asyncio.run(Demo(seconds, endpoint=endpoint, say=say, show=on_frame).run())
         else:
-            from heliograph.apps._demo.web import play_with_page
-
             asyncio.run(play_with_page(seconds, endpoint, web, say=say, show=on_frame, told=told))
 
 

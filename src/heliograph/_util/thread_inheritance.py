@@ -12,6 +12,7 @@ import sys
 from contextvars import Context, ContextVar, copy_context
 from functools import wraps
 from typing import Any, Final
+lazy import threading
 
 _initial_values: Final[dict[ContextVar[Any], object]] = {}
 
@@ -27,9 +28,7 @@ def reset_in_new_threads(*variables: ContextVar[Any]) -> None:
 
 
 def _patch_thread_start() -> None:
-    from threading import Thread  # the core only imports it here
-
-    original_start = Thread.start
+    original_start = threading.Thread.start
 
     @wraps(original_start)
     def start_with_reset_variables(self: Any) -> None:
@@ -40,4 +39,4 @@ def _patch_thread_start() -> None:
                 self._context.run(variable.set, value)
         original_start(self)
 
-    Thread.start = start_with_reset_variables  # type: ignore[method-assign] # there is no hook
+    threading.Thread.start = start_with_reset_variables  # type: ignore[method-assign] # no hook

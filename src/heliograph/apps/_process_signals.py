@@ -103,8 +103,6 @@ def stop_on_signals(end: Callable[[int], None]) -> Iterator[None]:
 @contextmanager
 def shutdown_event() -> Iterator[asyncio.Event]:
     """Yield an event that is set on SIGINT or SIGTERM. Requires a running event loop."""
-    import asyncio  # imported late, because a gateway must install its handler right at startup
-
     loop = asyncio.get_running_loop()
     ended = asyncio.Event()
 

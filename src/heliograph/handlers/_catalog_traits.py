@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import Any, Final, Literal, NamedTuple, Optional, TypeAlias, Union
+from typing import Any, Final, Literal, NamedTuple, Optional, TypeAlias
 
 from heliograph import EMPTY
 from heliograph._core import declared_catalogs
@@ -26,8 +26,7 @@ lazy from heliograph.catalog._redaction.bound_rules import RuleCache, redact_url
 lazy from heliograph.catalog._redaction.handler_redactor import HandlerRedactor
 
 _Name: TypeAlias = str | os.PathLike[str]
-# Unlike `|`, `Union` keeps the imports deferred.
-CatalogLike: TypeAlias = Union[Catalog, Document, _Name, Iterable[_Name]]  # noqa: UP007 - see above
+type CatalogLike = Catalog | Document | _Name | Iterable[_Name]
 """A catalog, or the arguments of `heliograph.catalog.load`: one or more names or paths."""
 
 _SPAN_UNITS: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})
@@ -210,10 +209,9 @@ class TraitResolver:
         """
         snapshot = self._current()
         traits = snapshot.traits.get(event) or _lookup(snapshot, event)
-        if event in self._failure_reports:
-            if class_only(snapshot.specs, event, metadata):
-                hidden = traits.hidden_metadata | {"stacktrace"}
-                return replace(traits, hidden_metadata=hidden, messages=False)
+        if event in self._failure_reports and class_only(snapshot.specs, event, metadata):
+            hidden = traits.hidden_metadata | {"stacktrace"}
+            return replace(traits, hidden_metadata=hidden, messages=False)
         return traits
 
 

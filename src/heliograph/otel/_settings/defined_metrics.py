@@ -14,6 +14,7 @@ from heliograph.metrics._aggregate import instrument_of
 from heliograph.metrics._definitions import Definition, values_of
 from heliograph.otel._process.bridge_registry import running_bridges
 from heliograph.otel.errors import ConfigurationError, Fault
+lazy from heliograph.catalog._mapping.prometheus_names import metric_name
 
 _log: Final = logging.getLogger("heliograph.otel")
 
@@ -73,10 +74,6 @@ class DefinedMetrics:
 
 
 def _names_of(name: str, unit: str, instrument: OtelInstrument) -> set[tuple[str, str]]:
-    from heliograph.catalog._mapping.prometheus_names import (
-        metric_name,  # most setups never need it
-    )
-
     return {("otlp", name.lower()), ("prometheus", metric_name(name, unit, instrument))}
 
 

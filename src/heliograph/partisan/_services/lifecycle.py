@@ -39,6 +39,7 @@ from heliograph.partisan.errors import JoinError, MismatchError
 from heliograph.partisan.wire import Atom, ChannelSpec, ListenAddr, NodeSpec, Term
 lazy from heliograph.partisan._local.event_reporter import EventReporter
 lazy from heliograph.partisan._local.membership_changes import ChangeKind
+lazy from heliograph.partisan._transport.anyio_loop import StreamLoop
 lazy from heliograph.partisan._transport.statefile import StateFile
 
 _log: Final = logging.getLogger("heliograph.partisan")
@@ -113,8 +114,6 @@ def _running_loop(tasks: TaskGroup) -> Loop:
     try:
         return AsyncioLoop(asyncio.get_running_loop())
     except RuntimeError:
-        from heliograph.partisan._transport.anyio_loop import StreamLoop
-
         return StreamLoop(tasks)
 
 

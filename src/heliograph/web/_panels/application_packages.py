@@ -11,6 +11,7 @@ from functools import lru_cache
 from itertools import pairwise
 from pathlib import Path
 from typing import Final
+lazy from importlib.metadata import packages_distributions
 
 from heliograph._util.application_code import packages
 
@@ -59,8 +60,6 @@ def _with_siblings(names: frozenset[str]) -> frozenset[str]:
     directories = [Path(entry) for entry in sys.path if str(entry).endswith("-packages")]
     if not any(os.access(path / name, os.F_OK) for path in directories for name in names):
         return names
-    from importlib.metadata import packages_distributions  # slow to import
-
     try:
         owners = {
             name: set(distributions) for name, distributions in packages_distributions().items()

@@ -16,15 +16,15 @@ from concurrent.futures import Future
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from paho.mqtt.client import MQTT_ERR_SUCCESS, Client
+from paho.mqtt.client import MQTT_ERR_SUCCESS, Client, MQTTMessage
 from paho.mqtt.enums import CallbackAPIVersion
+from paho.mqtt.reasoncodes import ReasonCode
 
 lazy from heliograph.apps.gateway._config.gateway_config import Mqtt
 lazy from heliograph.apps.gateway._mqtt.offline_buffer import Reading
 
 if TYPE_CHECKING:
-    from paho.mqtt.client import MQTTMessage, SocketLike
-    from paho.mqtt.reasoncodes import ReasonCode
+    from paho.mqtt.client import SocketLike  # paho only defines it for type checkers
 
 
 _KEEPALIVE_S: Final = 15

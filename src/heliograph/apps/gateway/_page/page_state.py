@@ -8,11 +8,12 @@ import logging
 import os
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
-from functools import cached_property, partial
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
+from heliograph import __version__
 from heliograph.apps.gateway._config.gateway_config import GatewayConfig
 from heliograph.apps.gateway._config.written_values import format_value
 from heliograph.apps.gateway._page.device_reports import (
@@ -215,7 +216,7 @@ class PageState:
         return {
             "now": to_ms(time.time()),
             "gateway": self._gateway_name,
-            "version": self._version,
+            "version": __version__,
             "since": to_ms(self._started_at),
             "name": _plant_name(self._startup_config),
             "curves": self._chart_timing(),
@@ -259,12 +260,6 @@ class PageState:
             if (points := self._history.points(name, value["name"])) is not None:
                 value["curve"] = points
         return {"tries": [], **entry, "curves": self._chart_timing(), "values": values}
-
-    @cached_property
-    def _version(self) -> str:
-        from heliograph import __version__  # cached because each access reads a file
-
-        return __version__
 
     def _chart_timing(self) -> dict[str, int]:
         # The browser drops points before `since`, so it must follow changes to the system clock.
