@@ -43,7 +43,7 @@ from contextlib import suppress
 from itertools import islice
 from string.templatelib import Template
 from traceback import FrameSummary, StackSummary
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph import Error, Ok
 from heliograph._util.class_names import qualified_name
@@ -63,7 +63,7 @@ __all__ = [
     "unwrapped",
 ]
 
-Plain: TypeAlias = "bool | int | float | str | list[Plain] | dict[str, Plain] | None"
+type Plain = "bool | int | float | str | list[Plain] | dict[str, Plain] | None"
 """The JSON-compatible data that `plain` returns."""
 
 

@@ -35,7 +35,7 @@ from functools import partial
 from itertools import count
 from queue import Empty, SimpleQueue
 from threading import RLock, get_ident
-from typing import Any, Final, Self, TypeAlias
+from typing import Any, Final, Self
 
 from heliograph import Event, HandlerNotFoundError, Telemetry, default
 from heliograph._argument_checks import NameOrHandle, check_name, resolve_events
@@ -54,9 +54,7 @@ lazy from heliograph._plain import pairs
 lazy from heliograph._secret_patterns.scanner import SecretScanner
 
 # Filters an event's measurements and metadata before the reader sees them.
-_Guard: TypeAlias = Callable[
-    [str, dict[str, Any], dict[str, Any]], tuple[dict[str, Any], dict[str, Any]]
-]
+type _Guard = Callable[[str, dict[str, Any], dict[str, Any]], tuple[dict[str, Any], dict[str, Any]]]
 
 __all__ = ["Snapshot", "Stream", "events"]
 

@@ -14,7 +14,7 @@ from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import click
 
@@ -47,7 +47,7 @@ lazy from heliograph.apps.collect.errors import BusyError
 lazy from heliograph.metrics.errors import DirectoryError
 lazy from heliograph.web._panels.application_packages import register_command
 
-BatchQueue: TypeAlias = "queue.SimpleQueue[Batch | None]"
+type BatchQueue = "queue.SimpleQueue[Batch | None]"
 """Batches to print. None stops the command.
 
 A signal handler may enqueue None, which could deadlock on the lock of a `queue.Queue`.

@@ -8,11 +8,11 @@ importing a module must not import the catalog loader.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph._argument_checks import SPAN_STAGES
 
-_Data: TypeAlias = Mapping[str, Any]
+type _Data = Mapping[str, Any]
 
 CATALOG_VARIABLE: Final = "_CATALOG"
 """The global variable in which a standalone module embeds its catalog."""

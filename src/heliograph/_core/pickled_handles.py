@@ -12,14 +12,14 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import lru_cache
 from hashlib import sha256
 from operator import getitem
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph._argument_checks import SPAN_STAGES
 from heliograph._core import declared_catalogs
 from heliograph._core.declared_catalogs import PICKLED, declare, declares, is_typed
 from heliograph._core.policy import Policy, declare_policy, record
 
-_Catalog: TypeAlias = Mapping[str, Any]
+type _Catalog = Mapping[str, Any]
 
 _MAX_CACHED_EVENTS: Final = 1024
 # The parts of a policy that describe the sender's files, and those that apply to all events.

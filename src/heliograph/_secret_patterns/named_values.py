@@ -10,12 +10,12 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator
 from io import StringIO
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from heliograph._secret_patterns.urls import REDACTED, find_all, is_allowed, is_secret
 from heliograph._util.lazy_patterns import lazy_pattern
 
-Syntax: TypeAlias = Literal["text", "python", "sql"]
+type Syntax = Literal["text", "python", "sql"]
 """In Python and SQL, the value after a name is only masked if it is a literal."""
 
 # The possessive quantifiers `*+` and `++` never backtrack. A group must repeat possessively, or
@@ -153,7 +153,7 @@ _MAX_NAME_LENGTH: Final = 128
 _MAX_RESCAN_LENGTH: Final = 128
 _MAX_CALL_LENGTH: Final = 1024  # each name in a statement may start a scan of this length
 
-_Range: TypeAlias = tuple[int, int]
+type _Range = tuple[int, int]
 
 
 def find_secret_values(

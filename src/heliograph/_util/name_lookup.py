@@ -12,13 +12,13 @@ import socket
 from concurrent.futures import Future
 from ipaddress import ip_address
 from threading import Thread
-from typing import Final, TypeAlias, cast
+from typing import Final, cast
 
 from heliograph._util.async_waiting import signal
 
-AddressInfo: TypeAlias = "list[tuple[int, int, int, str, tuple[str, int]]]"
+type AddressInfo = "list[tuple[int, int, int, str, tuple[str, int]]]"
 """The result of `socket.getaddrinfo`. IPv6 socket addresses have two additional integers."""
-_Query: TypeAlias = "tuple[str, int | None, int, int]"
+type _Query = "tuple[str, int | None, int, int]"
 
 # The key includes the PID, because a forked child inherits this dict but not the threads.
 _in_flight: Final[dict[tuple[int, _Query], Future[AddressInfo]]] = {}

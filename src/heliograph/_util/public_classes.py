@@ -4,21 +4,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar, get_type_hints
+from typing import Any, get_type_hints
 lazy import annotationlib  # the core must load quickly
 lazy from dataclasses import Field
 
-_Class = TypeVar("_Class", bound=type)
 
-
-def set_module(public_module: str) -> Callable[[_Class], _Class]:
+def set_module[C: type](public_module: str) -> Callable[[C], C]:
     """Return a decorator that makes a class report `public_module` as its module.
 
     That name appears in `repr`, in error messages and in pickles, which therefore stay valid when
     the implementation moves. Put the decorator first, so that it sees the finished class.
     """
 
-    def decorate(cls: _Class) -> _Class:
+    def decorate(cls: C) -> C:
         _anchor_annotations(cls, cls.__module__)
         cls.__module__ = public_module
         # Python drops the line number itself, unless the class has a metaclass. `inspect.getsource`

@@ -12,7 +12,7 @@ import logging
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from typing import Final, TypeAlias
+from typing import Final
 
 from heliograph._util.files.problems import FileProblem, did_you_mean
 from heliograph._util.flags import parse_flag_argument
@@ -28,7 +28,7 @@ __all__ = ["APPLICATIONS", "Catalogs", "load", "read", "running", "select"]
 
 _log: Final = logging.getLogger("heliograph.beam")
 
-Catalogs: TypeAlias = Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
+type Catalogs = Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
 """A catalog, one or more names or paths, or None to detect the libraries running on the node."""
 
 APPLICATIONS: Final = {

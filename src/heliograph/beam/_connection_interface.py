@@ -4,13 +4,13 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from heliograph.erlang import Atom, Term
 
 __all__ = ["BeamConnection", "RelayCallback"]
 
-RelayCallback: TypeAlias = Callable[[int, Term], Awaitable[None]]
+type RelayCallback = Callable[[int, Term], Awaitable[None]]
 """Receives the total number of dropped events and a payload, such as a batch of events."""
 
 

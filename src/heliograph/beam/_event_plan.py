@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.beam._event_names import atoms_of
@@ -46,7 +46,7 @@ _CLOCK_KEYS: Final = frozenset({"system_time", "monotonic_time"})
 
 _SCALAR_TYPES: Final = frozenset({"string", "int", "float", "number", "bool", "bytes"})
 
-Extractor: TypeAlias = "tuple[Atom, Atom, list[Any]]"
+type Extractor = "tuple[Atom, Atom, list[Any]]"
 """Tells the tap how to extract a value: the extraction kind, the key, and a path below the key."""
 
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from traceback import FrameSummary, StackSummary
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph import Error, Ok
 from heliograph.beam.errors import NodeError
@@ -38,7 +38,7 @@ __all__ = [
     "unknown_exception",
 ]
 
-Convert: TypeAlias = Callable[[Term], Any]
+type Convert = Callable[[Term], Any]
 
 ABSENT: Final = Atom("")
 """The placeholder that the tap sends for a missing value."""

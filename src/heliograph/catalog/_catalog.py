@@ -7,7 +7,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
 from functools import cached_property
 from itertools import islice
 from types import MappingProxyType
-from typing import Any, Final, Self, TypeVar
+from typing import Any, Final, Self
 
 import heliograph
 from heliograph._argument_checks import (
@@ -35,8 +35,6 @@ from heliograph.catalog._stale_references import (
 from heliograph.catalog.errors import CatalogError, PatternError, Violation
 lazy from heliograph.catalog._redaction.redacted_repr import build_repr_redactor
 lazy from heliograph.stream import Stream
-
-_Handler = TypeVar("_Handler", bound=Handler)
 
 
 class AttachedEvents(tuple[str, ...]):  # noqa: SLOT001 - a tuple's subclass can't have named slots
@@ -200,7 +198,7 @@ class Catalog:
             {name: frozenset(span.expected) for name, span in self.spans.items() if span.expected}
         )
 
-    def on(
+    def on[H: Handler](
         self,
         *patterns: NameOrHandle,
         id: Hashable = None,  # noqa: A002 - a short form of `attach`'s handler_id
@@ -208,7 +206,7 @@ class Catalog:
         on_failure: OnFailure = "keep",
         replace: bool = False,
         telemetry: heliograph.Telemetry | None = None,
-    ) -> Callable[[_Handler], _Handler]:
+    ) -> Callable[[H], H]:
         """Return a decorator that attaches a function to every event that matches the patterns.
 
         The handler ID and stacked decorators work as with `heliograph.on`. The other arguments and
@@ -216,7 +214,7 @@ class Catalog:
         """
         check_decorator_arguments(patterns)
 
-        def attach(handler: _Handler) -> _Handler:
+        def attach(handler: H) -> H:
             names = self.with_old_names(self.select(*patterns))
             dispatcher = _resolve_dispatcher(telemetry)
             self.govern(dispatcher)

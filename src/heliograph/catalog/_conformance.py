@@ -14,7 +14,6 @@ from decimal import Decimal
 from itertools import count
 from numbers import Integral, Real
 from traceback import StackSummary
-from types import MappingProxyType
 from typing import Any, Final, Literal, TypeAlias, get_args
 
 import heliograph
@@ -38,7 +37,7 @@ _MAX_TRACKED_NAMES: Final = 1024
 
 _GOLDEN_RATIO: Final = (1 + 5**0.5) / 2
 
-_Check: TypeAlias = "Callable[[Any], str]"
+type _Check = "Callable[[Any], str]"
 
 _log = logging.getLogger("heliograph.catalog.conformance")
 
@@ -54,7 +53,7 @@ def _is_number(value: Any) -> bool:
     return isinstance(value, (int, float, Decimal, Real)) and not isinstance(value, bool)
 
 
-SCALAR_CHECKS: Final[Mapping[str, Callable[[Any], bool]]] = MappingProxyType(
+SCALAR_CHECKS: Final[Mapping[str, Callable[[Any], bool]]] = frozendict(
     {
         "string": lambda value: isinstance(value, str),
         "int": _is_int,
@@ -67,7 +66,7 @@ SCALAR_CHECKS: Final[Mapping[str, Callable[[Any], bool]]] = MappingProxyType(
     }
 )
 
-_OTHER_CHECKS: Final[Mapping[str, Callable[[Any], bool]]] = MappingProxyType(
+_OTHER_CHECKS: Final[Mapping[str, Callable[[Any], bool]]] = frozendict(
     {
         "map": lambda value: isinstance(value, Mapping),
         "any": lambda _: True,

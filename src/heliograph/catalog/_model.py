@@ -26,13 +26,13 @@ from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT
 Stability: TypeAlias = Literal["development", "alpha", "beta", "release_candidate", "stable"]
 """OpenTelemetry's stability levels."""
 
-EventKind: TypeAlias = Literal["point", "start", "stop", "exception"]
+type EventKind = Literal["point", "start", "stop", "exception"]
 SpanKind: TypeAlias = Literal["internal", "client", "server", "producer", "consumer"]
 Severity: TypeAlias = Literal["trace", "debug", "info", "warn", "error", "fatal"]
 Instrument: TypeAlias = Literal["counter", "sum", "last_value", "histogram", "summary"]
 Context: TypeAlias = Literal["local", "baggage"]
 """How far a context-bound field propagates: within the process, or to other services as baggage."""
-Combination: TypeAlias = Literal["last", "sum", "max", "min", "each"]
+type Combination = Literal["last", "sum", "max", "min", "each"]
 """How a last-value metric is aggregated across the worker processes of a service."""
 
 SPAN_EVENTS: Final = ("start", "stop", "exception")

@@ -12,7 +12,6 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from fractions import Fraction
-from types import MappingProxyType
 from typing import Final
 
 from heliograph._util.lazy_patterns import lazy_pattern
@@ -22,7 +21,7 @@ _MILLIONTHS_BY_PREFIX: Final = {"u": 1, "m": 10**3, "": 10**6, "k": 10**9, "M": 
 
 def _si_family(**units: int) -> Mapping[str, Fraction]:
     """Build a family of convertible units, including the common SI prefixes."""
-    return MappingProxyType(
+    return frozendict(
         {
             prefix + unit.replace("_", "."): Fraction(base * millionths, 10**6)
             for unit, base in units.items()
@@ -33,7 +32,7 @@ def _si_family(**units: int) -> Mapping[str, Fraction]:
 
 # Each family maps its units to their size in the family's base unit.
 _FAMILIES: Final[tuple[Mapping[str, Fraction], ...]] = (
-    MappingProxyType(
+    frozendict(
         {
             "ns": Fraction(1, 10**9),
             "us": Fraction(1, 10**6),
@@ -44,7 +43,7 @@ _FAMILIES: Final[tuple[Mapping[str, Fraction], ...]] = (
             "d": Fraction(86400),
         }
     ),
-    MappingProxyType(
+    frozendict(
         {
             "By": Fraction(1),
             "KiBy": Fraction(2**10),
@@ -57,7 +56,7 @@ _FAMILIES: Final[tuple[Mapping[str, Fraction], ...]] = (
             "TBy": Fraction(10**12),
         }
     ),
-    MappingProxyType({"1": Fraction(1), "%": Fraction(1, 100)}),
+    frozendict({"1": Fraction(1), "%": Fraction(1, 100)}),
     _si_family(J=1, W_h=3600),
     _si_family(Pa=1, bar=100_000),
     *[_si_family(**{unit: 1}) for unit in ("W", "V_A", "V", "A", "Ohm", "Hz", "g", "m", "l", "N")],
@@ -146,7 +145,7 @@ _TERM: Final = lazy_pattern(
 )
 
 # Maps common unit names (lowercase, without a trailing "s") to UCUM codes.
-_WORDS: Final = MappingProxyType(
+_WORDS: Final = frozendict(
     {
         "b": "By",
         "byte": "By",
@@ -211,7 +210,7 @@ _WORDS: Final = MappingProxyType(
 )
 
 # These are looked up first and are case-sensitive, because a lowercase "b" stands for bits.
-_BIT_WORDS: Final = MappingProxyType(
+_BIT_WORDS: Final = frozendict(
     {
         "bps": "bit/s",
         "kbps": "kbit/s",

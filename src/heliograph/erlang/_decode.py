@@ -21,7 +21,7 @@ from itertools import repeat
 from math import inf, isfinite
 from struct import Struct
 from struct import error as StructError  # noqa: N812 - a class with a lowercase name
-from typing import Final, TypeAlias
+from typing import Final
 
 from heliograph.erlang._limits import DEFAULT_LIMITS, MAX_HASH_COLLISIONS, Limits
 from heliograph.erlang._tags import (
@@ -73,9 +73,9 @@ from heliograph.erlang.errors import DecodeError
 
 __all__ = ["decode", "decode_forward", "decode_next"]
 
-Decoded: TypeAlias = tuple[Term, int]
+type Decoded = tuple[Term, int]
 """A term and the position after it."""
-ReadFunction: TypeAlias = Callable[["_TermReader", bytes, int, int], Decoded]
+type ReadFunction = Callable[["_TermReader", bytes, int, int], Decoded]
 
 _SHORT_ATOMS: Final = frozenset({SMALL_ATOM_UTF8, SMALL_ATOM})
 _LONG_ATOMS: Final = frozenset({ATOM, ATOM_UTF8})

@@ -7,8 +7,7 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from types import MappingProxyType
-from typing import Any, Final, Literal, NamedTuple, Optional, TypeAlias
+from typing import Any, Final, Literal, NamedTuple, Optional
 
 from heliograph import EMPTY
 from heliograph._core import declared_catalogs
@@ -25,11 +24,11 @@ lazy from heliograph.catalog._policy import register
 lazy from heliograph.catalog._redaction.bound_rules import RuleCache, redact_url_fields
 lazy from heliograph.catalog._redaction.handler_redactor import HandlerRedactor
 
-_Name: TypeAlias = str | os.PathLike[str]
+type _Name = str | os.PathLike[str]
 type CatalogLike = Catalog | Document | _Name | Iterable[_Name]
 """A catalog, or the arguments of `heliograph.catalog.load`: one or more names or paths."""
 
-_SPAN_UNITS: Final[Mapping[str, str]] = MappingProxyType({"duration": "ns"})
+_SPAN_UNITS: Final[Mapping[str, str]] = frozendict({"duration": "ns"})
 
 
 @dataclass(frozen=True, slots=True)

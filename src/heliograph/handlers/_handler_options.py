@@ -7,13 +7,11 @@ import os
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from inspect import Parameter, signature
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from heliograph._argument_checks import config_check
 from heliograph._util.files.problems import did_you_mean
 lazy from heliograph._core.protocols import Handler
-
-_H = TypeVar("_H", bound="Handler")
 
 # The cache is cleared when it reaches this size.
 _MAX_CACHED_CONFIGS: Final = 256
@@ -51,7 +49,7 @@ class HandlerCache:
         ]
         self._cache: dict[int, _CacheEntry] = {}
 
-    def validated(self, function: _H) -> _H:
+    def validated[H: Handler](self, function: H) -> H:
         """Decorate a handler function so that `attach` validates its configuration."""
         function.__dict__["check_config"] = self.check
         return function

@@ -26,7 +26,7 @@ from collections import deque
 from collections.abc import Mapping
 from contextlib import suppress
 from threading import RLock
-from typing import Any, Final, Literal, Self, TypeAlias
+from typing import Any, Final, Literal, Self
 
 from heliograph import Event, Telemetry, default
 from heliograph._core.spans import now
@@ -42,7 +42,7 @@ from heliograph.handlers._handler_options import HandlerCache
 from heliograph.handlers._log_context import trace_ids
 from heliograph.handlers._rotating_file import DEFAULT_BACKUP_COUNT, MAX_BYTES, RotatingFile
 
-_Reason: TypeAlias = Literal["oversize", "unencodable", "write_failed", "closed"]
+type _Reason = Literal["oversize", "unencodable", "write_failed", "closed"]
 
 # Just enough for an event name and a few truncation markers.
 _MIN_LINE_BYTES: Final = 256

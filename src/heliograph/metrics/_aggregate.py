@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Hashable, Iterable, Iterator, M
 from dataclasses import replace
 from functools import partial
 from itertools import count
-from typing import Any, Final, NamedTuple, Self, TypeAlias
+from typing import Any, Final, NamedTuple, Self
 
 import heliograph
 from heliograph._argument_checks import (
@@ -54,7 +54,7 @@ from heliograph.metrics.errors import DefinitionError
 lazy from heliograph.metrics._shared.export_stream import ExportStream
 lazy from heliograph.metrics._shared.workers import Workers
 
-Temporalities: TypeAlias = "Temporality | Mapping[OtelInstrument, Temporality]"
+type Temporalities = "Temporality | Mapping[OtelInstrument, Temporality]"
 
 # With OpenTelemetry's "delta" temporality preference, up-down counters remain cumulative.
 _PREFERENCES: Final[Mapping[Temporality, Mapping[OtelInstrument, Temporality]]] = {

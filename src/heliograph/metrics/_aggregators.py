@@ -24,7 +24,7 @@ from functools import cached_property
 from math import inf, isfinite, nan
 from operator import itemgetter
 from sys import float_info
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph._core import spans
 from heliograph._plain import number_of, unwrapped
@@ -46,7 +46,7 @@ from heliograph.metrics._points import (
     TagValue,
 )
 
-Number: TypeAlias = int | float
+type Number = int | float
 
 type Observation = tuple[Number, int, tuple[int, int], Any]
 """A value, its timestamp, the trace and span IDs, and the key of its series."""

@@ -11,7 +11,7 @@ from inspect import Parameter
 from itertools import pairwise
 from math import inf, isfinite
 from operator import attrgetter, itemgetter, methodcaller
-from typing import Any, Final, NoReturn, TypeAlias
+from typing import Any, Final, NoReturn
 
 from heliograph import EventNameError
 from heliograph._argument_checks import NameOrHandle, check_name, resolve_events
@@ -25,7 +25,7 @@ from heliograph.metrics._definitions import Condition, Definition, Measure, Tag,
 from heliograph.metrics._unrecorded import unrecorded
 from heliograph.metrics.errors import DefinitionError
 
-Events: TypeAlias = NameOrHandle | Iterable[NameOrHandle]
+type Events = NameOrHandle | Iterable[NameOrHandle]
 
 _log: Final = logging.getLogger("heliograph.metrics")
 # The metadata keys from which `error.type` is derived for events without a catalog.

@@ -6,22 +6,22 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT, DEFAULT_BUCKETS
 from heliograph.catalog._model import Combination, Instrument
 
-TagType: TypeAlias = Literal["string", "int", "float", "number", "bool"]
+type TagType = Literal["string", "int", "float", "number", "bool"]
 
-Measure: TypeAlias = Callable[..., Any]
+type Measure = Callable[..., Any]
 """`measure(measurements)` or `measure(measurements, metadata)`, which returns a number."""
-Predicate: TypeAlias = Callable[..., Any]
+type Predicate = Callable[..., Any]
 """`keep(metadata)` or `keep(metadata, measurements)`, which returns a truthy or falsy value."""
-Tagging: TypeAlias = Callable[[Mapping[str, Any]], Mapping[str, Any]]
+type Tagging = Callable[[Mapping[str, Any]], Mapping[str, Any]]
 """`tags(metadata)`, which returns the tags, or a mapping in which to look them up."""
-EventFilter: TypeAlias = Mapping[str, Any] | Predicate
+type EventFilter = Mapping[str, Any] | Predicate
 
 
 @set_module("heliograph.metrics")

@@ -12,15 +12,15 @@ from collections.abc import Generator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord, Record
 from heliograph.catalog._model import Instrument
 from heliograph.metrics._definitions import Definition, Scope
 
-TagValue: TypeAlias = str | int | float | bool
-Temporality: TypeAlias = Literal["cumulative", "delta"]
+type TagValue = str | int | float | bool
+type Temporality = Literal["cumulative", "delta"]
 
 WORKER: Final = "worker"
 """The attribute that holds the worker's slot number, for last values reported per worker."""
@@ -135,7 +135,7 @@ class ExponentialPoint(Record):
     exemplars: tuple[Exemplar, ...] = ()
 
 
-Point: TypeAlias = NumberPoint | HistogramPoint | ExponentialPoint
+type Point = NumberPoint | HistogramPoint | ExponentialPoint
 
 
 @set_module("heliograph.metrics")

@@ -5,9 +5,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Iterator, Sequence
-from typing import TypeAlias
 
-Bucket: TypeAlias = tuple[float, float, int]
+type Bucket = tuple[float, float, int]
 """The lower bound, the upper bound, and the number of observations between them."""
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import product
 from math import prod
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph.catalog._model import Alert, Document, EventSpec
 from heliograph.metrics._aggregate import Scrape
@@ -19,7 +19,7 @@ from heliograph.metrics._definitions import Definition, Tag
 from heliograph.metrics._points import OVERFLOW, MetricPoints, TagValue
 from heliograph.metrics._tag_values import convert_tag, matches_any
 
-Series: TypeAlias = Sequence[Mapping[str, TagValue]]
+type Series = Sequence[Mapping[str, TagValue]]
 """The attributes of some of a metric's series."""
 
 MAX_ZERO_SERIES: Final = 20

@@ -47,7 +47,7 @@ __all__ = [
     "transport_from_url",
 ]
 
-Framing: TypeAlias = Literal["mbap", "rtu", "ascii"]
+type Framing = Literal["mbap", "rtu", "ascii"]
 """The frame format: Modbus/TCP's MBAP header, or one of the two serial transmission modes."""
 
 # The registered ports of Modbus/TCP and of Modbus/TCP Security (2018).

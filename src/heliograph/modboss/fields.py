@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-from typing import Any, Final, Literal, TypeVar, Unpack, overload
+from typing import Any, Final, Literal, Unpack, overload
 
 from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss._schemas.field import (
@@ -26,8 +26,6 @@ __all__ = [
     "holding_register",
     "input_register",
 ]
-
-_T = TypeVar("_T")
 
 
 class BitFields:
@@ -86,14 +84,14 @@ class BitFields:
     ) -> Field[list[bool]]: ...
 
     @overload
-    def __call__(
+    def __call__[T](
         self,
         address: Address,
-        codec: Decodes[_T] | DecodesWithMetadata[_T],
+        codec: Decodes[T] | DecodesWithMetadata[T],
         *,
         count: int = ...,
         **options: Unpack[FieldOptions],
-    ) -> Field[_T]: ...
+    ) -> Field[T]: ...
 
     @overload
     def __call__(

@@ -15,7 +15,7 @@ from heliograph._util.public_classes import set_module
 from heliograph.partisan._addresses import check_node_name
 
 Network: TypeAlias = IPv4Network | IPv6Network
-Seconds: TypeAlias = float | Any  # see `Nanoseconds` for the purpose of `Any`
+type Seconds = float | Any  # see `Nanoseconds` for the purpose of `Any`
 """A duration that is passed as a `timedelta` or in seconds, and stored in seconds."""
 
 

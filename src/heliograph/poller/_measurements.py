@@ -20,15 +20,15 @@ FAILURES_UNTIL_STALE: Final = 3
 """Consecutive failures that end a measurement's gauges. A single timeout is typical of an overload,
 during which a gap would resolve alerts."""
 
-_Pair: TypeAlias = tuple[Mapping[str, Any], Mapping[str, Any]]
-Measured: TypeAlias = Mapping[str, Any] | _Pair | Sequence[Mapping[str, Any] | _Pair] | None
+type _Pair = tuple[Mapping[str, Any], Mapping[str, Any]]
+type Measured = Mapping[str, Any] | _Pair | Sequence[Mapping[str, Any] | _Pair] | None
 """The result of a measurement function: a mapping of measurements, a `(measurements, metadata)`
 pair, a list of either for several events, or None if the function emits its own events."""
 
 Measure: TypeAlias = Callable[[], Measured] | Callable[[], Awaitable[Measured]]
 """A measurement function, which may be a coroutine function."""
 
-OnFailure: TypeAlias = Literal["keep", "remove"]
+type OnFailure = Literal["keep", "remove"]
 """What the poller does with a measurement that failed."""
 
 
@@ -39,7 +39,7 @@ class CallResult(NamedTuple):
     failure: BaseException | None = None
 
 
-ResultFuture: TypeAlias = asyncio.Future[CallResult]
+type ResultFuture = asyncio.Future[CallResult]
 """Completes when the measurement function returns, even if that is after the timeout."""
 
 

@@ -18,7 +18,7 @@ import random
 import threading
 from collections.abc import Mapping
 from contextvars import Context
-from typing import Any, Final, Literal, Self, TypeAlias
+from typing import Any, Final, Literal, Self
 
 from heliograph import EMPTY, Event, Telemetry, default
 from heliograph._argument_checks import EventHandle, accepts_arguments, check_name, resolve_event
@@ -51,7 +51,7 @@ from heliograph.poller._session import THREAD_NAME, Session, run_and_close
 
 _DEFAULT_GRACE_S: Final = 2.0
 
-Outcome: TypeAlias = Literal["ok", "error", "timeout", "overrun"]
+type Outcome = Literal["ok", "error", "timeout", "overrun"]
 """The outcome of one run. `"overrun"` means that it succeeded, but took longer than the period."""
 
 _log: Final = logging.getLogger("heliograph")

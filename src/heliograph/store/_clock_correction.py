@@ -18,7 +18,7 @@ import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph.store._settings import Signal
 
@@ -136,7 +136,7 @@ class ClockWatch:
 # -- Requests --------------------------------------------------------------------------------------
 
 # Maps a protobuf field number to the relevant fields of its message. A timestamp maps to `{}`.
-_Fields: TypeAlias = "Mapping[int, _Fields]"
+type _Fields = "Mapping[int, _Fields]"
 _POINT_TIMESTAMPS: Final[_Fields] = {2: {}, 3: {}}
 _TIMESTAMP_FIELDS: Final[Mapping[Signal, _Fields]] = {
     "metrics": {

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 from zlib import crc32
 
 from heliograph._util.files.filesystems import overwrites_in_place
@@ -27,7 +27,7 @@ from heliograph._util.otlp_requests import Frame, Series, requests
 from heliograph.store import _clock_correction as clock
 from heliograph.store._segment_files import PageCacheFile, UnmappedFile, fill, is_gone
 
-Wait: TypeAlias = Callable[[Callable[[], bool], Callable[[], int]], bool]
+type Wait = Callable[[Callable[[], bool], Callable[[], int]], bool]
 
 MAX_BATCH_ITEMS: Final = 5000
 """Maximum number of items per request, which is about 750 kB before compression."""

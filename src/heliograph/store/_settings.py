@@ -11,7 +11,7 @@ from typing import Final, Literal, TypeAlias, get_args
 from heliograph._util.public_classes import set_module
 
 Signal: TypeAlias = Literal["traces", "metrics", "logs"]
-Order: TypeAlias = Literal["live", "time"]
+type Order = Literal["live", "time"]
 
 SIGNALS: Final[tuple[Signal, ...]] = get_args(Signal)
 

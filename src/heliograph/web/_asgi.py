@@ -4,18 +4,18 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, MutableMapping
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import parse_qsl
 lazy import asyncio
 
 from heliograph._util.async_waiting import running
 from heliograph.web._routes import METRICS_ROUTE, Access, Response, Routes, WebRequest, dispatch
 
-_Scope: TypeAlias = MutableMapping[str, Any]
-_Receive: TypeAlias = Callable[[], Awaitable[MutableMapping[str, Any]]]
-_Send: TypeAlias = Callable[[MutableMapping[str, Any]], Awaitable[None]]
+type _Scope = MutableMapping[str, Any]
+type _Receive = Callable[[], Awaitable[MutableMapping[str, Any]]]
+type _Send = Callable[[MutableMapping[str, Any]], Awaitable[None]]
 # Starlette's `add_route` accepts an application, but its annotation only admits a view.
-AsgiApplication: TypeAlias = Callable[..., Awaitable[Any]]
+type AsgiApplication = Callable[..., Awaitable[Any]]
 
 
 class Application:

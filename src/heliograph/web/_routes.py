@@ -10,7 +10,7 @@ from __future__ import annotations
 import sys
 from collections.abc import AsyncIterator, Callable, Mapping
 from enum import Enum, auto
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 from urllib.parse import urlencode
 
 lazy from heliograph.otel._auto_instrumentation.own_pages import exclude_current_request
@@ -75,8 +75,8 @@ class Response(NamedTuple):
     """Chunks to stream after `body`. WSGI ignores them, as a stream would tie up a worker."""
 
 
-Route: TypeAlias = Callable[[WebRequest], Response]
-Routes: TypeAlias = Mapping[str, Route]
+type Route = Callable[[WebRequest], Response]
+type Routes = Mapping[str, Route]
 
 METRICS_ROUTE: Final = "metrics"
 """The Prometheus endpoint."""

@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from http import HTTPStatus
-from typing import Any, TypeAlias
+from typing import Any
 from urllib.parse import parse_qsl
 
 from heliograph.web._routes import Access, Routes, WebRequest, dispatch
 
-_StartResponse: TypeAlias = Callable[..., Any]
-WsgiApplication: TypeAlias = Callable[[Mapping[str, Any], _StartResponse], Iterable[bytes]]
+type _StartResponse = Callable[..., Any]
+type WsgiApplication = Callable[[Mapping[str, Any], _StartResponse], Iterable[bytes]]
 
 
 def application(

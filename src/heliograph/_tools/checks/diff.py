@@ -16,8 +16,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from types import MappingProxyType
-from typing import Any, Final, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, Literal, NamedTuple
 
 from heliograph.catalog._mapping.exported import attribute_type, otel_instrument
 from heliograph.catalog._mapping.prometheus_names import label_name, metric_name
@@ -35,7 +34,7 @@ from heliograph.catalog._model import (
 )
 from heliograph.catalog._units import seconds
 
-Impact: TypeAlias = Literal["breaking", "additive", "patch"]
+type Impact = Literal["breaking", "additive", "patch"]
 
 IMPACTS: Final[tuple[Impact, ...]] = ("breaking", "additive", "patch")
 """Impact levels, most severe first."""
@@ -46,7 +45,7 @@ NONE: Final = "0.0.0"
 _STABILITIES: Final = ("development", "alpha", "beta", "release_candidate", "stable")
 
 # Maps a type to its supertype. Code that handles the supertype also handles the type.
-_SUPERTYPES: Final = MappingProxyType({"int": "number", "float": "number"})
+_SUPERTYPES: Final = frozendict({"int": "number", "float": "number"})
 
 _VERSION: Final = re.compile(r"(\d+)\.(\d+)\.(\d+)(?:-([0-9A-Za-z.-]+))?")
 
@@ -143,7 +142,7 @@ def compare(old: Document | None, new: Document | None) -> Diff:
 
 def _empty_copy(other: Document) -> Document:
     """Return an empty copy of a catalog, to stand in for a version that doesn't exist."""
-    none: Mapping[str, Any] = MappingProxyType({})
+    none: Mapping[str, Any] = frozendict()
     return replace(other, version=NONE, fields=none, events=none, spans=none, metrics=none)
 
 
@@ -201,7 +200,7 @@ class _Rule(NamedTuple):
     """A template with the placeholders `old` and `new`."""
 
 
-_Rules: TypeAlias = tuple[_Rule, ...]
+type _Rules = tuple[_Rule, ...]
 
 _NAME_RULES: Final[_Rules] = (
     _Rule(

@@ -25,7 +25,7 @@ import itertools
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from heliograph._tools.checks.python_modules import Binding, Import, Local, Module, Project, Scope
 from heliograph.catalog._model import SPAN_EVENTS
@@ -52,7 +52,7 @@ _MAX_DEPTH: Final = 50
 
 _ASSIGNMENTS: Final = (ast.Assign, ast.AnnAssign)
 
-_Kind: TypeAlias = Literal["event", "span", "handler"]
+type _Kind = Literal["event", "span", "handler"]
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +132,7 @@ class _Unscanned:
     importer: Module
 
 
-_Value: TypeAlias = (
+type _Value = (
     _PossibleStrings
     | _Handle
     | _Api

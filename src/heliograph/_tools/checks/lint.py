@@ -13,8 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from types import MappingProxyType
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from heliograph._secret_patterns.urls import is_secret
 from heliograph._tools.checks.alert_lint import check_severity
@@ -37,7 +36,7 @@ from heliograph.catalog._model import STANDARD_MEASUREMENTS, Document, EventSpec
 from heliograph.catalog._redaction.credential_fields import is_presumed_secret
 from heliograph.catalog._units import suggest_ucum_code
 
-Level: TypeAlias = Literal["error", "warning", "info"]
+type Level = Literal["error", "warning", "info"]
 
 LEVELS: Final[tuple[Level, ...]] = ("error", "warning", "info")
 """Finding levels, most severe first."""
@@ -70,7 +69,7 @@ class LintFinding:
 
 
 def _collect_rules(*rules: Rule) -> Mapping[str, Rule]:
-    return MappingProxyType({rule.name: rule for rule in rules})
+    return frozendict({rule.name: rule for rule in rules})
 
 
 RULES: Final = _collect_rules(

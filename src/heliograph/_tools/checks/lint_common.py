@@ -4,12 +4,12 @@
 from __future__ import annotations
 
 import re
-from typing import Final, TypeAlias
+from typing import Final
 
 from heliograph._util.files.problems import Where
 from heliograph.catalog._model import FieldSpec
 
-RawFinding: TypeAlias = tuple[str, str, str, Where | None]
+type RawFinding = tuple[str, str, str, Where | None]
 """A finding as (rule, subject, message, location)."""
 
 # Lowercase, starting with a letter, without repeated or trailing delimiters.

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from types import MappingProxyType
 from typing import Final
 
 from heliograph._tools.checks.alert_lint import lint_alert
@@ -23,7 +22,7 @@ from heliograph.catalog._units import conversion, is_count, singular
 
 _MAX_METRIC_NAME_LENGTH: Final = 255  # OpenTelemetry API, instrument name syntax
 
-_UNIT_WORDS: Final = MappingProxyType(
+_UNIT_WORDS: Final = frozendict(
     {
         word: unit
         for unit, words in {
@@ -47,7 +46,7 @@ _UNIT_WORDS: Final = MappingProxyType(
 )
 """Maps the words that name a unit to a unit of the same dimension."""
 
-_BASE_UNITS: Final = MappingProxyType(
+_BASE_UNITS: Final = frozendict(
     {
         **dict.fromkeys(("ns", "us", "ms", "min", "h", "d", "wk", "mo", "a"), "s"),
         **dict.fromkeys(("kBy", "MBy", "GBy", "TBy", "KiBy", "MiBy", "GiBy", "TiBy"), "By"),

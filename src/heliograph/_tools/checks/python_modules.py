@@ -12,7 +12,7 @@ import itertools
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Final, TypeAlias
+from typing import Final
 
 from heliograph._util.files.directories import files_below
 
@@ -85,7 +85,7 @@ class Local:
     scope: Scope
 
 
-Binding: TypeAlias = ast.expr | Import | Local | Scope | None
+type Binding = ast.expr | Import | Local | Scope | None
 """An expression, an import, a class, or None for a value that can't be resolved."""
 
 

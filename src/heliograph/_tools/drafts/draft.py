@@ -9,7 +9,6 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from numbers import Integral
 from threading import RLock
-from types import MappingProxyType
 from typing import Any, Final, Literal, NamedTuple
 
 from heliograph._plain import number_of
@@ -152,7 +151,7 @@ class Draft:
         self,
         known: Container[str] = (),
         sensitive: Container[str] = ("result",),
-        shared: Mapping[str, Document] = MappingProxyType({}),
+        shared: Mapping[str, Document] = frozendict(),
         exceptions: str = "frames",
     ) -> None:
         self._known: Container[str] = known

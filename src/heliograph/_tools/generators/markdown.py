@@ -15,7 +15,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator, Sequence
-from types import MappingProxyType
 from typing import Final
 
 from heliograph._tools.generators import visible
@@ -65,7 +64,7 @@ _STANDARD: Final = tuple(map(Use, [*STANDARD_MEASUREMENTS.values(), *STANDARD_ME
 
 # The standard attributes derived from these field types. A sensitive field exports only the first,
 # or none in the case of a stack trace.
-_DERIVED: Final = MappingProxyType(
+_DERIVED: Final = frozendict(
     {
         "result": (ERROR_TYPE,),
         "exception": (EXCEPTION_TYPE, EXCEPTION_MESSAGE),

@@ -39,7 +39,6 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
-from types import MappingProxyType
 from typing import Final
 
 from heliograph._tools.generators import visible
@@ -64,7 +63,7 @@ from heliograph.catalog._model import Document, EventSpec, FieldSpec, SpanSpec, 
 from heliograph.catalog._policy import declarations_of
 
 # The names that a generated module may import, by module and in import order.
-_IMPORTS: Final = MappingProxyType(
+_IMPORTS: Final = frozendict(
     {
         "collections.abc": ("Callable", "Hashable", "Mapping"),
         "typing": (

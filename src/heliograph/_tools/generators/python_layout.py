@@ -7,7 +7,6 @@ import keyword
 import math
 import textwrap
 from collections.abc import Callable, Iterable, Sequence
-from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from heliograph._tools.generators import standalone_runtime, visible
@@ -25,7 +24,7 @@ TOOL_SKIP_COMMENTS: Final = (
 )
 """Header comments that disable linters and formatters, whose edits would make a module outdated."""
 
-_TYPES: Final = MappingProxyType(
+_TYPES: Final = frozendict(
     {
         "string": "str",
         "int": "int",

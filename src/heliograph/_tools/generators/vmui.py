@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import json
 import re
-from types import MappingProxyType
 from typing import Any, Final
 
 from heliograph._tools.generators import grafana
@@ -30,7 +29,7 @@ _INSTANT_SELECTOR: Final = re.compile(r"(?P<matchers>\{[^}]*\})(?!\[)")
 
 # Axis labels by Grafana unit ID. Plain numbers and ratios have none. The conversion starts from
 # Grafana's JSON, so that it also works for dashboards that don't come from a catalog.
-_UNITS: Final = MappingProxyType(
+_UNITS: Final = frozendict(
     {
         "amp": "A",
         "binBps": "B/s",

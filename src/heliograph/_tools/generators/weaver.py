@@ -18,7 +18,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Mapping
-from types import MappingProxyType
 from typing import Any, Final
 
 from heliograph._tools.generators import to_yaml
@@ -281,7 +280,7 @@ class _Registry:
 
 # Attributes that the bridge adds to spans and log records. Each registry defines those it uses, so
 # that it is self-contained.
-_BRIDGE_ATTRIBUTES: Final[Mapping[str, Mapping[str, Any]]] = MappingProxyType(
+_BRIDGE_ATTRIBUTES: Final[Mapping[str, Mapping[str, Any]]] = frozendict(
     {
         TRUNCATED: {
             "type": "string[]",

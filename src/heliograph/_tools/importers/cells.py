@@ -6,7 +6,7 @@ from __future__ import annotations
 import re
 from decimal import Decimal
 from fractions import Fraction
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 PLACEHOLDERS: Final = frozenset({"", "-", "--", "–", "—", "/", "n/a", "na", "none"})
 """Cells that stand for no content."""
@@ -176,7 +176,7 @@ def unit_of(text: str) -> tuple[str | None, Fraction | None]:
     return first or (unit if 0 < len(unit) <= _MAX_UNIT_LENGTH else None), factor or None
 
 
-Scaling: TypeAlias = Literal["multiplier", "divisor", "exponent", "decimals"]
+type Scaling = Literal["multiplier", "divisor", "exponent", "decimals"]
 """How to apply the numbers in a scale column to the raw value: as a multiplier, a divisor, a power
 of ten, or a number of decimal places."""
 

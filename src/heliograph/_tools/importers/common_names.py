@@ -6,13 +6,12 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
-from types import MappingProxyType
 from typing import Any, Final
 
 from heliograph._tools.importers.cells import base_unit, is_unit, name_of, to_number, unit_of
 from heliograph.modboss.profiles._vocabulary import QUANTITIES, meaning, usual_words
 
-_PREFIXED: Final[Mapping[str, tuple[str, Fraction]]] = MappingProxyType(
+_PREFIXED: Final[Mapping[str, tuple[str, Fraction]]] = frozendict(
     {
         "%": ("1", Fraction(1, 100)),
         "MW.h": ("W.h", Fraction(1_000_000)),
@@ -37,7 +36,7 @@ _OPTIONS_IN_UNITS: Final = (
 """Options that are expressed in the value's unit. `missing` is a raw number, so it is not one."""
 _MAX_RATIO_SCALE: Final = Fraction(1, 1000)
 """With a scale this small, one register cannot reach 100%, so it must hold a ratio from 0 to 1."""
-_SAME_QUANTITY: Final[Mapping[str | None, str]] = MappingProxyType(
+_SAME_QUANTITY: Final[Mapping[str | None, str]] = frozendict(
     {"%": "1", "K": "Cel", "[degF]": "Cel"}
 )
 _BRACKETED: Final = re.compile(r"[(\[]([^)\]]*)[)\]]")

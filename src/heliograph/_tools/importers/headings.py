@@ -40,10 +40,10 @@ Role: TypeAlias = Literal[
 
 SCALE_ROLES: Final[tuple[Role, ...]] = ("multiplier", "divisor", "exponent", "decimals")
 
-Columns: TypeAlias = dict[Role, list[int]]
+type Columns = dict[Role, list[int]]
 """Zero-based column indexes by role. The first non-empty cell of a role is used."""
 
-Overrides: TypeAlias = Mapping[str, Role]
+type Overrides = Mapping[str, Role]
 """The roles that the user assigned, keyed by `heading_key`."""
 
 # Regular expressions for headings in English, German, French, Spanish, Italian, Portuguese, Dutch

@@ -8,7 +8,7 @@ from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass
 from decimal import Decimal
 from math import isclose, isfinite
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from heliograph.modboss._object_types import REGISTERS
 from heliograph.modboss.codecs._base import Codec
@@ -16,7 +16,7 @@ from heliograph.modboss.codecs._numbers import Number
 from heliograph.modboss.errors import ModbossError
 lazy from heliograph.modboss._schemas.mapping import Mapping
 
-Registers: TypeAlias = "dict[tuple[str, int], int]"
+type Registers = "dict[tuple[str, int], int]"
 """Raw registers reconstructed from decoded values, keyed by object type and address."""
 
 

@@ -11,7 +11,7 @@ import base64
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal
 
 from google.protobuf import json_format
 from google.protobuf.message import DecodeError
@@ -53,10 +53,7 @@ from heliograph.apps.collect._model import (
 )
 from heliograph.apps.collect.errors import MalformedError
 
-Item = TypeVar("Item")
-Name = TypeVar("Name", bound=str)
-
-Encoding: TypeAlias = Literal["protobuf", "json"]
+type Encoding = Literal["protobuf", "json"]
 
 _REQUESTS: Final = {
     "traces": ExportTraceServiceRequest,

@@ -13,11 +13,11 @@ from typing import Literal, TypeAlias
 
 from heliograph._util.public_classes import set_module
 
-Signal: TypeAlias = Literal["traces", "metrics", "logs"]
+type Signal = Literal["traces", "metrics", "logs"]
 Value: TypeAlias = "str | bool | int | float | bytes | list[Value] | dict[str, Value] | None"
 """The value of an attribute or the body of a log record."""
-MetricKind: TypeAlias = Literal["gauge", "sum", "histogram", "exponential_histogram", "summary"]
-Temporality: TypeAlias = Literal["unspecified", "delta", "cumulative"]
+type MetricKind = Literal["gauge", "sum", "histogram", "exponential_histogram", "summary"]
+type Temporality = Literal["unspecified", "delta", "cumulative"]
 
 
 @set_module("heliograph.apps.collect")
@@ -217,7 +217,7 @@ class SummaryPoint:
     quantiles: tuple[tuple[float, float], ...]
 
 
-Point: TypeAlias = NumberPoint | HistogramPoint | ExponentialPoint | SummaryPoint
+type Point = NumberPoint | HistogramPoint | ExponentialPoint | SummaryPoint
 
 
 @set_module("heliograph.apps.collect")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections.abc import Hashable, Iterator
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph.apps.collect._model import (
     Batch,
@@ -45,7 +45,7 @@ class MetricsTable:
     rows: tuple[tuple[str, ...], ...]
 
 
-View: TypeAlias = "LineBlock | MetricsTable"
+type View = "LineBlock | MetricsTable"
 
 
 class Viewer:

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import PurePath
 from textwrap import wrap
-from typing import Final, TypeAlias
+from typing import Final
 
 from heliograph._plain import Limits, plain, rendered
 from heliograph._util.formatting import format_duration
@@ -29,7 +29,7 @@ from heliograph.apps.collect._quantiles import quantile
 from heliograph.apps.collect._traces import Trace, branches
 from heliograph.catalog._mapping.log_body import is_derived_body
 
-Line: TypeAlias = list[tuple[str, str]]
+type Line = list[tuple[str, str]]
 """A list of (text, rich style) segments."""
 
 METRIC_COLUMNS: Final = ("metric", "attributes", "value", "unit", "kind")

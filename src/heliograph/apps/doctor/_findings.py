@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, field
-from typing import Literal, TypeAlias
+from typing import Literal
 
 from heliograph._util.formatting import format_duration
 from heliograph._util.public_classes import set_module
 
-Status: TypeAlias = Literal["ok", "absent", "failed"]
+type Status = Literal["ok", "absent", "failed"]
 """`absent` marks a missing optional part, a warning, or a check that couldn't be completed."""
 
 

@@ -8,7 +8,7 @@ import time
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal, Self, TypeAlias
+from typing import Any, Final, Literal, Self
 
 from heliograph.apps.gateway._config.alarm_limits import comparable_numbers
 from heliograph.apps.gateway._config.gateway_config import DeviceConfig, GatewayConfig
@@ -21,8 +21,8 @@ from heliograph.apps.gateway._events import (
 )
 from heliograph.apps.gateway._fault_isolation import FaultIsolator
 
-Side: TypeAlias = Literal["above", "below"]
-Key: TypeAlias = tuple[str, str, Side]
+type Side = Literal["above", "below"]
+type Key = tuple[str, str, Side]
 """The device, mapping and side that identify an alarm."""
 
 _SIDES: Final[tuple[Side, ...]] = ("below", "above")

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cache, lru_cache
 from hashlib import blake2b
 from math import nan
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from heliograph.modboss import ModbossError
 from heliograph.modboss.profiles import named_schema
@@ -19,7 +19,7 @@ lazy from heliograph.modboss.sunspec._point_names import METER
 METERS: Final = ("eastron/sdm630", "carlo-gavazzi/em24-ethernet", "sunspec/213")
 """The meters that can be emulated. The last is SunSpec's three-phase floating-point model."""
 
-DeviceValues: TypeAlias = "Mapping[str, float | None]"
+type DeviceValues = "Mapping[str, float | None]"
 """A device's polled values in their standard units, by name. Missing values are None."""
 
 _GRID_PREFIX: Final = "grid_"

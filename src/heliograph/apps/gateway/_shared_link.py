@@ -20,7 +20,7 @@ import time
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import nullcontext
 from contextvars import ContextVar
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from heliograph.apps.gateway._exception_codes import (
     BUSY,
@@ -44,9 +44,9 @@ lazy from heliograph.modboss import AsyncDevice, Unit
 lazy from heliograph.modboss._links.request_queue import Request
 lazy from heliograph.modboss._object_types import ObjectType
 
-Source: TypeAlias = Literal["memory", "joined", "request"]
+type Source = Literal["memory", "joined", "request"]
 """The source of a response: the cache, another client's request, or a dedicated request."""
-_ReadKey: TypeAlias = tuple[int, int, int]
+type _ReadKey = tuple[int, int, int]
 """The function code, address and count of a read request."""
 
 READS: Final[Mapping[int, ObjectType]] = {

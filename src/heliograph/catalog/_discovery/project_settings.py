@@ -28,7 +28,6 @@ import os
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from stat import S_ISDIR
-from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from heliograph._util.files.directories import files_below
@@ -179,7 +178,7 @@ def _parse_catalog_settings(directory: Path, entry: Mapping[str, Any]) -> Catalo
     }
     catalog = _resolve_catalog(directory, entry["catalog"])
     return CatalogSettings(
-        catalog, MappingProxyType(outputs), entry.get("licence"), entry.get("plain_alerts", False)
+        catalog, frozendict(outputs), entry.get("licence"), entry.get("plain_alerts", False)
     )
 
 

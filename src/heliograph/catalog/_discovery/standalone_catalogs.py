@@ -12,14 +12,14 @@ from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 lazy import ast
 
 from heliograph._core.declared_catalogs import imported_catalogs, is_catalog, is_pickled
 from heliograph._core.module_policy import CATALOG_VARIABLE
 from heliograph.catalog._discovery.installed_catalogs import package_directories
 
-Embedded: TypeAlias = dict[str, Any]
+type Embedded = dict[str, Any]
 """The catalog data of a generated module."""
 
 MAX_SEARCHED_FILES: Final = 5000

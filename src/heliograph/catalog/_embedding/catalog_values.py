@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from itertools import takewhile
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph.catalog._mapping.exported import own_settings
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT
@@ -28,7 +28,7 @@ from heliograph.catalog._model import (
     Use,
 )
 
-Values: TypeAlias = dict[str, Any]
+type Values = dict[str, Any]
 """A mapping in a catalog file. `_loading.grammar` defines its keys."""
 
 # The loader lists a span event's own fields first, then the implied ones, starting with one of

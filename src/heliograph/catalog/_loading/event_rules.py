@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
-from types import MappingProxyType
 from typing import Final
 
 from heliograph._util.files.problems import FileProblem, FileProblems, Where, shorten
@@ -30,17 +29,17 @@ from heliograph.catalog._model import (
     Use,
 )
 
-_IMPLIED_MEASUREMENTS: Final = MappingProxyType(
+_IMPLIED_MEASUREMENTS: Final = frozendict(
     {
         "start": ("system_time", "monotonic_time"),
         "stop": ("duration", "monotonic_time"),
         "exception": ("duration", "monotonic_time"),
     }
 )
-_REDACTED_TYPES: Final = MappingProxyType(
+_REDACTED_TYPES: Final = frozendict(
     {"text": (), "frames": ("exception",), "class": ("exception", "stacktrace")}
 )
-_IMPLIED_METADATA: Final = MappingProxyType(
+_IMPLIED_METADATA: Final = frozendict(
     {
         "start": ("telemetry_span_context",),
         "stop": ("telemetry_span_context",),

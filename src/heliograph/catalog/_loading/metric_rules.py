@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from itertools import pairwise
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 from heliograph._util.files.problems import (
     FileProblem,
@@ -40,7 +40,7 @@ from heliograph.catalog._model import (
 from heliograph.catalog._units import conversion, is_count, same_family
 lazy from heliograph.catalog._loading.event_references import EventResolver
 
-_Role: TypeAlias = Literal["measurement", "tag", "condition"]
+type _Role = Literal["measurement", "tag", "condition"]
 """What a metric uses a field for."""
 
 _TAG_TYPES: Final = frozenset({"string", "int", "float", "number", "bool"})

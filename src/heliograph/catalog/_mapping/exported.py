@@ -37,7 +37,6 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from enum import Enum
 from pathlib import Path
-from types import MappingProxyType
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
 from heliograph import Error
@@ -80,10 +79,10 @@ __all__ = [
     "value_type",
 ]
 
-AttributeType: TypeAlias = Literal[
+type AttributeType = Literal[
     "string", "int", "double", "boolean", "string[]", "int[]", "double[]", "boolean[]"
 ]
-Level: TypeAlias = Literal["required", "conditionally_required", "recommended"]
+type Level = Literal["required", "conditionally_required", "recommended"]
 """The OpenTelemetry requirement levels that can be derived from a catalog."""
 OtelInstrument: TypeAlias = Literal["counter", "updowncounter", "gauge", "histogram"]
 
@@ -99,7 +98,7 @@ ORPHAN: Final = "heliograph.orphan"
 
 _ERROR_TYPE_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,63}")
 
-_SCALARS: Final = MappingProxyType(
+_SCALARS: Final = frozendict(
     {
         "string": "string",
         "int": "int",
@@ -109,7 +108,7 @@ _SCALARS: Final = MappingProxyType(
         "bytes": "string",
     }
 )
-_TYPES: Final = MappingProxyType(
+_TYPES: Final = frozendict(
     {
         **_SCALARS,
         **{f"{source}[]": f"{target}[]" for source, target in _SCALARS.items()},
@@ -182,7 +181,7 @@ def sensitive_keys(documents: Iterable[Document]) -> frozenset[str]:
     )
 
 
-REPORTS: Final = MappingProxyType(
+REPORTS: Final = frozendict(
     {"telemetry.handler.failure": "event_name", "heliograph.poller.failure": "name"}
 )
 """heliograph's failure reports, mapped to the metadata key that names the event whose code failed.

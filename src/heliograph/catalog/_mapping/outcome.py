@@ -13,7 +13,7 @@ applies is the failure:
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, Final, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, Literal, NamedTuple
 
 from heliograph import Error, Ok
 from heliograph.catalog._mapping.exported import OTHER, error_type
@@ -22,13 +22,13 @@ from heliograph.catalog._model import RESPONSE_STATUS, EventSpec
 RESULT: Final = "result"
 """The metadata key under which an `Error` is always a failure."""
 
-ErrorFields: TypeAlias = tuple[tuple[str, bool | Literal["data"]], ...]
+type ErrorFields = tuple[tuple[str, bool | Literal["data"]], ...]
 """The metadata keys that may hold a failure, each with whether its value is sensitive.
 
 A key that is marked as `data` is only a failure if it holds an `Error`, whose reason is sensitive.
 """
 
-StatusFields: TypeAlias = tuple[tuple[str, int], ...]
+type StatusFields = tuple[tuple[str, int], ...]
 """The metadata keys that hold an HTTP status, each with the lowest status that is an error."""
 
 _FAILING_TYPES: Final = {

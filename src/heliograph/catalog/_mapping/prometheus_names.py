@@ -15,7 +15,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Any, Final
 
 from heliograph._util.lazy_patterns import lazy_pattern
@@ -26,11 +25,11 @@ ENVIRONMENT: Final = "deployment.environment.name"
 """The resource attribute that also becomes a label of every series, namely `ENVIRONMENT_LABEL`."""
 ENVIRONMENT_LABEL: Final = "deployment_environment_name"
 
-RENAMED_LABELS: Final = MappingProxyType({"job": "exported_job", "instance": "exported_instance"})
+RENAMED_LABELS: Final = frozendict({"job": "exported_job", "instance": "exported_instance"})
 """Prometheus sets these labels itself, and renames a scraped series' own in the same way."""
 
 # The unit names used by Prometheus's OTLP translator. Other units are used unchanged.
-_UNITS: Final = MappingProxyType(
+_UNITS: Final = frozendict(
     {
         "d": "days",
         "h": "hours",
@@ -60,7 +59,7 @@ _UNITS: Final = MappingProxyType(
         "%": "percent",
     }
 )
-_DENOMINATORS: Final = MappingProxyType(
+_DENOMINATORS: Final = frozendict(
     {
         "s": "second",
         "m": "minute",

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, MutableSequence, Sequence
 from functools import lru_cache
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph._core.declared_catalogs import bridges
 from heliograph._core.policy import Policy, record
@@ -27,7 +27,7 @@ from heliograph.catalog._mapping.exported import sensitive_keys
 from heliograph.catalog._model import Document, FieldSpec
 from heliograph.catalog._redaction.export_redactor import ExportRedactor, observations
 
-_Fields: TypeAlias = Mapping[str, Any]
+type _Fields = Mapping[str, Any]
 
 _URL_AND_ROUTE_ATTRIBUTES: Final = URL_ATTRIBUTES | {HTTP_ROUTE}
 _CONTAINER_TYPES: Final = (bytes, Mapping, MutableSequence, tuple, set, frozenset)

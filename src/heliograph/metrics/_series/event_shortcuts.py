@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from types import FunctionType
-from typing import Final
 
 from heliograph import Ok
 from heliograph._core.context import bound
@@ -26,7 +25,7 @@ from heliograph.metrics._series.event_handlers import find_redactions
 from heliograph.metrics._series.series_table import Table
 from heliograph.metrics._series.update_statements import build_function, function_text, indented
 
-_ABSENT: Final = object()
+_ABSENT = sentinel("_ABSENT")
 """The value of a field that the event lacks. Unlike None, it yields to a bound field."""
 
 

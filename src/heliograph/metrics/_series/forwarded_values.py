@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 from heliograph._core import spans
 from heliograph.metrics._aggregators import MAX_OTLP_INT, Aggregator, LastValue, Number
@@ -13,16 +13,16 @@ from heliograph.metrics._definitions import Definition
 from heliograph.metrics._points import OVERFLOW, TagValue
 lazy from heliograph.metrics._aggregators import Name, NumberAccessors, Row
 
-Record: TypeAlias = Callable[[float, Mapping[str, TagValue]], object]
+type Record = Callable[[float, Mapping[str, TagValue]], object]
 """Records a histogram value with the attributes of its series."""
-Sink: TypeAlias = Callable[[int, Number], object]
+type Sink = Callable[[int, Number], object]
 """The sink of one series. Takes a timestamp in nanoseconds since the epoch, and a value."""
-SinkFactory: TypeAlias = Callable[[Definition, Mapping[str, TagValue]], Sink]
+type SinkFactory = Callable[[Definition, Mapping[str, TagValue]], Sink]
 """Creates the sink for a new series."""
-BatchSink: TypeAlias = Callable[[Sequence[tuple[Any, int, Number]]], object]
+type BatchSink = Callable[[Sequence[tuple[Any, int, Number]]], object]
 """Takes a batch of `(sink, timestamp, value)` tuples, all or nothing. A sink factory may offer
 it as its attribute `together`."""
-EndSinks: TypeAlias = Callable[[Sequence[Any]], object]
+type EndSinks = Callable[[Sequence[Any]], object]
 """Takes the sinks of removed series. A sink factory may offer it as its attribute `end`."""
 
 

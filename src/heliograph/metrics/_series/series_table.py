@@ -14,7 +14,7 @@ from functools import cached_property
 from itertools import compress
 from math import isnan, nan
 from types import MappingProxyType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph._core import spans
 from heliograph._core.context import bound
@@ -63,7 +63,7 @@ lazy from heliograph.metrics._series.update_statements import Sample, Update
 lazy from heliograph.metrics._shared.mirror import Mirror
 lazy from heliograph.metrics._shared.workers import Workers
 
-NumberRead: TypeAlias = tuple[Mapping[str, TagValue], int | float, Exemplar | None]
+type NumberRead = tuple[Mapping[str, TagValue], int | float, Exemplar | None]
 """The attributes of a series, its current value, and an exemplar since the last read."""
 
 _log: Final = logging.getLogger("heliograph.metrics")

@@ -13,7 +13,7 @@ from itertools import accumulate
 from math import isnan
 from operator import attrgetter, itemgetter
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from heliograph._core import spans
 from heliograph.metrics._aggregators import (
@@ -100,7 +100,7 @@ class _Location(NamedTuple):
 
 
 _LOCATION_ORDER: Final = attrgetter("slot.number", "first_cell")
-_GaugeValue: TypeAlias = tuple[int, float, float]
+type _GaugeValue = tuple[int, float, float]
 """The slot number, value and timestamp of one worker's gauge. A NaN value is the tombstone of a
 series that `ended_by` removed. Named tuples would slow down every scrape."""
 

@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Coroutine, Generator
 from collections.abc import Mapping as MappingOf
 from contextlib import nullcontext
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph import EMPTY, Error, Ok
 from heliograph.modboss._engine.operation_events import Origin, build_request_metadata
@@ -29,8 +29,8 @@ lazy from heliograph.modboss._engine.batches import Batch
 lazy from heliograph.modboss._engine.operation_options import Options
 lazy from heliograph.modboss._object_types import ObjectType
 
-Effect: TypeAlias = "tuple[ObjectType, int, Any] | float"
-Steps: TypeAlias = Generator[Effect, Any, Any]
+type Effect = "tuple[ObjectType, int, Any] | float"
+type Steps = Generator[Effect, Any, Any]
 
 
 def run_without_loop[T](coroutine: Coroutine[Any, Any, T]) -> T:

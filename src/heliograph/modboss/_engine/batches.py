@@ -19,13 +19,13 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from collections.abc import Mapping as MappingOf
 from operator import attrgetter
-from typing import Any, Final, Literal, NamedTuple, TypeAlias
+from typing import Any, Final, Literal, NamedTuple
 
 from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss._schemas.mapping import Mapping
 from heliograph.modboss.errors import BatchTooLargeError
 
-Fences: TypeAlias = MappingOf[ObjectType, Sequence[int]]
+type Fences = MappingOf[ObjectType, Sequence[int]]
 """The sorted addresses at which a new batch must start, by object type."""
 
 NO_FENCES: Final[Fences] = {}

@@ -9,14 +9,14 @@ from collections.abc import Mapping as MappingOf
 from functools import lru_cache
 from itertools import chain
 from operator import itemgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph.modboss._object_types import REGISTERS
 from heliograph.modboss.codecs._bits import Raw
 lazy from heliograph.modboss._engine.batches import Batch
 lazy from heliograph.modboss._schemas.mapping import Mapping
 
-_CompiledStruct: TypeAlias = "tuple[Callable[..., bytes], Callable[[bytes], tuple[Any, ...]]]"
+type _CompiledStruct = "tuple[Callable[..., bytes], Callable[[bytes], tuple[Any, ...]]]"
 
 # Sentinels in `_positions`, which otherwise holds each mapping's index among the unpacked values.
 _NO_CODEC: Final = -1

@@ -8,7 +8,7 @@ import struct
 from collections.abc import Callable, Sequence
 from collections.abc import Mapping as MappingOf
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 from heliograph.modboss._engine.batches import Batch
 from heliograph.modboss._schemas.mapping import Mapping
@@ -16,7 +16,7 @@ from heliograph.modboss.codecs._base import Encoder
 from heliograph.modboss.codecs._bits import BitChange
 from heliograph.modboss.codecs._numbers import Number
 
-BulkEncoder: TypeAlias = Callable[[Sequence[Any]], list[Any] | None]
+type BulkEncoder = Callable[[Sequence[Any]], list[Any] | None]
 """Converts a write's values to the payload of each batch, or to None if it can't encode one."""
 
 

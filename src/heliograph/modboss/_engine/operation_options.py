@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping as MappingOf
 from collections.abc import Sequence
-from typing import Any, Literal, NoReturn, TypeAlias
+from typing import Any, Literal, NoReturn
 
 from heliograph import EMPTY
 from heliograph.modboss._engine.refusals import Refusals
@@ -15,16 +15,16 @@ from heliograph.modboss.errors import OptionError, shown
 lazy from heliograph.modboss._engine.operation_events import Origin
 lazy from heliograph.modboss._schemas.impossible_values import ImpossibleValueFilter
 
-MaxGap: TypeAlias = int | MappingOf[ObjectType, int] | Sequence[tuple[ObjectType, int]] | None
+type MaxGap = int | MappingOf[ObjectType, int] | Sequence[tuple[ObjectType, int]] | None
 """The maximum length of a bridged gap, overall or by object type."""
 
-OnRefusal: TypeAlias = Literal["raise", "split"]
+type OnRefusal = Literal["raise", "split"]
 """How to handle a batch that the device rejects."""
 
-OnDecodeError: TypeAlias = Literal["raise", "omit"]
+type OnDecodeError = Literal["raise", "omit"]
 """How to handle a value that cannot be decoded."""
 
-Gaps: TypeAlias = "int | tuple[int, ...]"
+type Gaps = "int | tuple[int, ...]"
 """A normalized `max_gap`: one value, or one per object type in the order of `OBJECT_TYPES`."""
 
 

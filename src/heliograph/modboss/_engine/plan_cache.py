@@ -4,16 +4,14 @@
 from __future__ import annotations
 
 from collections.abc import Hashable
-from typing import Final, Generic, TypeVar
-
-P = TypeVar("P")
+from typing import Final
 
 # More than the number of distinct reads that an application typically makes on one schema. One that
 # generates its name lists dynamically overflows the cache, which only costs replanning.
 MAX_PLANS: Final = 256
 
 
-class PlanCache(Generic[P]):
+class PlanCache[P]:
     """A dict of plans that is cleared when it reaches its maximum size.
 
     Plans consist of few objects and the keys are tuples of strings, which keeps garbage collection

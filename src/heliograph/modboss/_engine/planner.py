@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Mapping as MappingOf
 from collections.abc import Sequence
 from operator import attrgetter
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph.modboss._engine.batches import NO_FENCES, SafeAddresses, plan
 from heliograph.modboss._engine.decoding import Decoder
@@ -31,7 +31,7 @@ lazy from heliograph.modboss.codecs._base import Encoder
 # Above this many names, hashing them costs more than an extra cache lookup by identity.
 IDENTITY_LOOKUP_THRESHOLD: Final = 32
 
-Limits: TypeAlias = "MappingOf[ObjectType, int]"
+type Limits = "MappingOf[ObjectType, int]"
 
 _NAME: Final[Any] = attrgetter("name")
 

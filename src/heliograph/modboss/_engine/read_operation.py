@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Generator, Iterable, Sequence
-from typing import Any, Final
+from typing import Any
 
 from heliograph import EMPTY, Error, Ok
 from heliograph.modboss._engine.attempts import (
@@ -46,7 +46,7 @@ from heliograph.modboss.events import READ, READ_CALLBACK, VALUE_UNDECODED
 lazy from heliograph.modboss._engine.operation_options import Gaps, Options
 lazy from heliograph.modboss._schemas.schema import Schema
 
-_NOT_REQUESTED: Final = object()
+_NOT_REQUESTED = sentinel("_NOT_REQUESTED")
 
 
 def read_steps(

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections.abc import Iterator, Sequence
-from typing import Any, Literal, NamedTuple, TypeAlias
+from typing import Any, Literal, NamedTuple
 
 from heliograph._util.public_classes import set_module
 from heliograph.modboss._engine.batches import Fences
@@ -14,7 +14,7 @@ from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss._schemas.mapping import Mapping
 from heliograph.modboss.errors import NO_RESPONSE_REASONS
 
-Operation: TypeAlias = Literal["read", "write"]
+type Operation = Literal["read", "write"]
 
 
 @set_module("heliograph.modboss")

@@ -6,7 +6,7 @@ from __future__ import annotations
 import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Final, TypeAlias, get_args
+from typing import Final, get_args
 
 from heliograph._util.backoff import exponential_backoff
 from heliograph._util.public_classes import set_module
@@ -23,9 +23,7 @@ from heliograph.modboss.faults import (
     WriteMismatchError,
 )
 
-RetryOn: TypeAlias = (
-    type[DeviceError] | tuple[type[DeviceError], ...] | Callable[[DeviceError], object]
-)
+type RetryOn = type[DeviceError] | tuple[type[DeviceError], ...] | Callable[[DeviceError], object]
 
 
 @set_module("heliograph.modboss")

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from abc import abstractmethod
 from collections.abc import Sequence
-from typing import Final, Literal, Protocol, TypeAlias
+from typing import Final, Literal, Protocol
 
 from heliograph._util.public_classes import set_module
 from heliograph.modboss._links import function_codes as fc
 
-End: TypeAlias = Literal["closed", "ended", "reset", "silence", "corrupt"]
+type End = Literal["closed", "ended", "reset", "silence", "corrupt"]
 """The reason why a connection was closed."""
 
 FUNCTIONS: Final[dict[int, str]] = {

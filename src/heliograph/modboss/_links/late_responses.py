@@ -16,11 +16,11 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from heliograph.modboss._links import function_codes as fc
 
-RequestFields: TypeAlias = tuple[int, int, int, int]
+type RequestFields = tuple[int, int, int, int]
 """A request's unit ID, function code, address and count. Every request creates one, so it is a
 plain tuple. A single write has its value in place of the count, as on the wire."""
 

@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Fields: descriptors that declare a mapping in a schema class and type its record attribute."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Mapping as MappingOf
 from collections.abc import Sequence
@@ -10,15 +8,12 @@ from copy import copy
 from dataclasses import replace
 from typing import (
     Any,
-    Generic,
     Literal,
     Never,
     NoReturn,
     Protocol,
     Self,
-    TypeAlias,
     TypedDict,
-    TypeVar,
     overload,
 )
 
@@ -30,8 +25,6 @@ from heliograph.modboss.codecs._base import Endian, Metadata
 from heliograph.modboss.codecs._numbers import IntName
 from heliograph.modboss.errors import Fault, ModbossError, SchemaError
 
-_T_co = TypeVar("_T_co", covariant=True)
-
 
 class Record(Protocol):
     """The values of a read, by name. Fields expose them as attributes."""
@@ -40,7 +33,7 @@ class Record(Protocol):
 
 
 @set_module("heliograph.modboss")
-class Field(Generic[_T_co]):
+class Field[T]:
     """A descriptor that declares a mapping in a schema and is a typed attribute of its records.
 
     Attributes:
@@ -81,7 +74,7 @@ class Field(Generic[_T_co]):
     def __get__(self, instance: None, owner: type[Any]) -> Self: ...
 
     @overload
-    def __get__(self, instance: Record, owner: type[Any]) -> _T_co: ...
+    def __get__(self, instance: Record, owner: type[Any]) -> T: ...
 
     def __get__(self, instance: Record | None, owner: type[Any]) -> Any:
         if instance is None:
@@ -101,26 +94,26 @@ class Field(Generic[_T_co]):
         return f"<Field {self.name}>"
 
 
-Address: TypeAlias = int | range | Sequence[int]
-Others: TypeAlias = str | int | Field[Any] | Sequence[str | int | Field[Any]]
-Missing: TypeAlias = int | str | Sequence[int | str]
-Raw: TypeAlias = Literal["raw"]
-Integer: TypeAlias = IntName | Literal["bcd"]
+type Address = int | range | Sequence[int]
+type Others = str | int | Field[Any] | Sequence[str | int | Field[Any]]
+type Missing = int | str | Sequence[int | str]
+type Raw = Literal["raw"]
+type Integer = IntName | Literal["bcd"]
 
 
-class Decodes(Protocol[_T_co]):
+class Decodes[T](Protocol):
     """A custom codec that decodes without information about the mapping."""
 
     @abstractmethod
-    def decode(self, value: Any, /) -> _T_co:
+    def decode(self, value: Any, /) -> T:
         """Decode a register or bit, or a list of them."""
 
 
-class DecodesWithMetadata(Protocol[_T_co]):
+class DecodesWithMetadata[T](Protocol):
     """A custom codec that also receives the mapping's name, type, address count and context."""
 
     @abstractmethod
-    def decode(self, value: Any, metadata: Metadata, /) -> _T_co:
+    def decode(self, value: Any, metadata: Metadata, /) -> T:
         """Decode a register or bit, or a list of them."""
 
 

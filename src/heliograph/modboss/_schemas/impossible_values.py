@@ -9,7 +9,7 @@ from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass
 from decimal import Decimal
 from math import isfinite
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from heliograph import EMPTY
 from heliograph._plain import digits
@@ -106,7 +106,7 @@ class _Level(NamedTuple):
     readings: int = 1
 
 
-Levels: TypeAlias = MappingOf[str, _Level]
+type Levels = MappingOf[str, _Level]
 """The accepted level of each counter, by mapping name."""
 
 

@@ -11,7 +11,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from collections.abc import Mapping as MappingOf
 from dataclasses import replace
-from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from heliograph.modboss._object_types import READ_LIMITS, WRITE_LIMITS, ObjectType
@@ -148,8 +147,8 @@ class Hierarchy:
         read_limits = self._lowest_limits("max_batch_reads", READ_LIMITS)
         write_limits = self._lowest_limits("max_batch_writes", WRITE_LIMITS)
         return settings._replace(
-            read_limits=MappingProxyType({**settings.read_limits, **read_limits}),
-            write_limits=MappingProxyType({**settings.write_limits, **write_limits}),
+            read_limits=frozendict({**settings.read_limits, **read_limits}),
+            write_limits=frozendict({**settings.write_limits, **write_limits}),
         )
 
     def _lowest_limits(

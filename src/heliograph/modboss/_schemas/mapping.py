@@ -7,7 +7,6 @@ import logging
 from collections.abc import Callable, Sequence
 from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, replace
-from types import MappingProxyType
 from typing import Any, Final, Literal
 
 from heliograph._util.public_classes import set_module
@@ -23,7 +22,7 @@ from heliograph.modboss.errors import (
     shown,
 )
 
-EMPTY_CONTEXT: Final[MappingOf[str, Any]] = MappingProxyType({})
+EMPTY_CONTEXT: Final[MappingOf[str, Any]] = frozendict()
 
 
 _log: Final = logging.getLogger("heliograph.modboss")

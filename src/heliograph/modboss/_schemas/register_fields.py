@@ -9,7 +9,7 @@ import ipaddress
 from collections.abc import Mapping as MappingOf
 from collections.abc import Sequence
 from decimal import Decimal
-from typing import Any, Literal, TypeVar, Unpack, overload
+from typing import Any, Literal, Unpack, overload
 
 from heliograph.modboss._object_types import ObjectType
 from heliograph.modboss._schemas.field import (
@@ -31,9 +31,6 @@ from heliograph.modboss.codecs._base import Endian
 from heliograph.modboss.codecs._enums_and_flags import Unlisted
 from heliograph.modboss.codecs._numbers import FloatName, IntName, Scale
 from heliograph.modboss.codecs._strings import Pad
-
-_T = TypeVar("_T")
-_E = TypeVar("_E", bound=enum.Enum)
 
 
 class RegisterFields:
@@ -584,40 +581,40 @@ class RegisterFields:
     # Enum and flag classes, codec objects, arrays, and codecs that are only known at run time.
 
     @overload
-    def __call__(
-        self, address: Address, codec: type[_E], **options: Unpack[OrderedFieldOptions]
-    ) -> Field[_E]: ...
+    def __call__[E: enum.Enum](
+        self, address: Address, codec: type[E], **options: Unpack[OrderedFieldOptions]
+    ) -> Field[E]: ...
 
     @overload
-    def __call__(
+    def __call__[E: enum.Enum](
         self,
         address: Address,
-        codec: type[_E],
+        codec: type[E],
         *,
         unlisted: Unlisted,
         **options: Unpack[OrderedFieldOptions],
-    ) -> Field[_E | int]: ...
+    ) -> Field[E | int]: ...
 
     @overload
-    def __call__(
+    def __call__[E: enum.Enum](
         self,
         address: Address,
-        codec: type[_E],
+        codec: type[E],
         *,
         missing: Missing,
         unlisted: Unlisted = ...,
         **options: Unpack[OrderedFieldOptions],
-    ) -> Field[_E | int | None]: ...
+    ) -> Field[E | int | None]: ...
 
     @overload
-    def __call__(
+    def __call__[T](
         self,
         address: Address,
-        codec: Decodes[_T] | DecodesWithMetadata[_T],
+        codec: Decodes[T] | DecodesWithMetadata[T],
         *,
         count: int = ...,
         **options: Unpack[FieldOptions],
-    ) -> Field[_T]: ...
+    ) -> Field[T]: ...
 
     @overload
     def __call__(

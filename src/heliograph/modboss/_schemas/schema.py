@@ -9,7 +9,6 @@ import sys
 from collections.abc import Iterable, Iterator
 from collections.abc import Mapping as MappingOf
 from copy import copy
-from types import MappingProxyType
 from typing import Any, ClassVar, Final, Self
 
 from heliograph._util.public_classes import set_module
@@ -147,17 +146,17 @@ class Schema(metaclass=_SchemaType):
 
     __slots__ = ("_values",)
 
-    mappings: ClassVar[MappingOf[str, Mapping]] = MappingProxyType({})
+    mappings: ClassVar[MappingOf[str, Mapping]] = frozendict()
     """The mappings by name, in the order of definition."""
     schema_name: ClassVar[str] = "Schema"
     """The name used for the schema in events and messages."""
-    read_limits: ClassVar[MappingOf[ObjectType, int]] = MappingProxyType(dict(READ_LIMITS))
+    read_limits: ClassVar[MappingOf[ObjectType, int]] = frozendict(READ_LIMITS)
     """Maximum number of addresses per read request, by object type."""
-    write_limits: ClassVar[MappingOf[ObjectType, int]] = MappingProxyType(dict(WRITE_LIMITS))
+    write_limits: ClassVar[MappingOf[ObjectType, int]] = frozendict(WRITE_LIMITS)
     """Maximum number of addresses per write request, by object type."""
     schema_settings: ClassVar[Settings] = Settings()
     """Device-wide settings, such as request limits, `connection` and `about`."""
-    _ignored: ClassVar[MappingOf[str, Ignore]] = MappingProxyType({})
+    _ignored: ClassVar[MappingOf[str, Ignore]] = frozendict()
     """Rules for dropping impossible readings, by mapping name."""
     _plans: ClassVar[Any] = None
     """The engine's cache of read and write plans."""
@@ -380,8 +379,8 @@ def _build(
     schema._schema_body = body._replace(fields=declared_by_attribute)
     schema._field_attributes = tuple(inherited | declared_by_attribute)
     schema.schema_settings = settings
-    schema.mappings = MappingProxyType(by_name)
-    schema._ignored = MappingProxyType(
+    schema.mappings = frozendict(by_name)
+    schema._ignored = frozendict(
         {mapping.name: mapping.ignore for mapping in mappings if mapping.ignore}
     )
     schema.schema_name = schema.__name__

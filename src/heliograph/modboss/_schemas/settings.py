@@ -10,7 +10,6 @@ import math
 from collections.abc import Callable
 from collections.abc import Mapping as MappingOf
 from dataclasses import dataclass, fields, replace
-from types import MappingProxyType
 from typing import Any, Final, NamedTuple
 
 from heliograph._util.files.problems import did_you_mean
@@ -128,12 +127,12 @@ def limits(
 
 def _check_read_limits(option: str, raw_value: Any, settings: Settings) -> _Checked:
     read_limits, faults = limits(option, raw_value, settings.read_limits)
-    return {"read_limits": MappingProxyType(read_limits)}, faults
+    return {"read_limits": frozendict(read_limits)}, faults
 
 
 def _check_write_limits(option: str, raw_value: Any, settings: Settings) -> _Checked:
     write_limits, faults = limits(option, raw_value, settings.write_limits)
-    return {"write_limits": MappingProxyType(write_limits)}, faults
+    return {"write_limits": frozendict(write_limits)}, faults
 
 
 def _check_order(option: str, raw_value: Any, settings: Settings) -> _Checked:
@@ -152,14 +151,12 @@ def _check_missing(option: str, raw_value: Any, settings: Settings) -> _Checked:
 
 
 def _codec_option(option: str, raw_value: Any, settings: Settings) -> dict[str, Any]:
-    return {"codec_options": MappingProxyType({**settings.codec_options, option: raw_value})}
+    return {"codec_options": frozendict({**settings.codec_options, option: raw_value})}
 
 
 def _check_first_address(option: str, value: Any, _settings: Settings) -> _Checked:
     if type(value) is int and value in FIRST_ADDRESSES:
-        return {
-            "first": MappingProxyType(dict(zip(OBJECT_TYPES, FIRST_ADDRESSES[value], strict=True)))
-        }, []
+        return {"first": frozendict(zip(OBJECT_TYPES, FIRST_ADDRESSES[value], strict=True))}, []
     for holding, *others in FIRST_ADDRESSES.values():
         if type(value) is int and value in others:
             text = f"{option} is {value}; use {holding}, which also covers addresses from {value}"
@@ -173,7 +170,7 @@ def _check_first_address(option: str, value: Any, _settings: Settings) -> _Check
             )
             return _invalid_option(option, text, value)
         first[_PLURALS[key]] = number
-    return {"first": MappingProxyType(first)}, []
+    return {"first": frozendict(first)}, []
 
 
 def _check_connection(option: str, raw_value: Any, settings: Settings) -> _Checked:
@@ -206,7 +203,7 @@ def _check_connection(option: str, raw_value: Any, settings: Settings) -> _Check
 
 def _check_about(option: str, raw_value: Any, _settings: Settings) -> _Checked:
     if isinstance(raw_value, MappingOf):
-        return {"about": MappingProxyType(dict(raw_value))}, []
+        return {"about": frozendict(raw_value)}, []
     return _invalid_option(
         option, f"{option} is {shown(raw_value)}; expected a mapping of notes", raw_value
     )

@@ -1,17 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """The array codec: consecutive values with the same encoding."""
 
-from __future__ import annotations
-
-from typing import Any, TypeVar
+from typing import Any
 
 from heliograph.modboss.codecs._base import Codec, RegisterCodec, unwrap_integer
 from heliograph.modboss.errors import CodecError, CodecInputError, shown
 
-_T = TypeVar("_T")
 
-
-class Array(RegisterCodec[list[_T]]):
+class Array[T](RegisterCodec[list[T]]):
     """A list of values. Word order and byte order apply within each element.
 
     Args:
@@ -22,7 +18,7 @@ class Array(RegisterCodec[list[_T]]):
         ValueError: The element has no fixed size, or the length is less than 1.
     """
 
-    def __init__(self, element: Codec[_T], length: int | None = None) -> None:
+    def __init__(self, element: Codec[T], length: int | None = None) -> None:
         if not isinstance(element, RegisterCodec) or element.registers is None:
             raise ValueError(
                 f"an array of {element} needs elements with a fixed number of registers"
@@ -36,7 +32,7 @@ class Array(RegisterCodec[list[_T]]):
         self.name: str = f"{element.name}[{'' if length is None else length}]"
         self.registers: int | None = None if length is None else length * element.registers
 
-    def fitted(self, count: int) -> Codec[list[_T]]:
+    def fitted(self, count: int) -> Codec[list[T]]:
         if 2 * count % self._size:
             per_element = self._size // 2
             raise ValueError(f"{self.name} takes multiples of {per_element} registers, not {count}")
@@ -57,7 +53,7 @@ class Array(RegisterCodec[list[_T]]):
                 raise _with_element_index(index, error) from None
         return b"".join(parts)
 
-    def from_bytes(self, data: bytes, /) -> list[_T]:
+    def from_bytes(self, data: bytes, /) -> list[T]:
         values = []
         for offset in range(0, len(data), self._size):
             try:

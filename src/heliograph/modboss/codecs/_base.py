@@ -1,19 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """The codec base classes, and word order and byte order (endianness) handling."""
 
-from __future__ import annotations
-
 import struct
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
 from typing import (
     Any,
     Final,
-    Generic,
     Literal,
     NamedTuple,
     TypeAlias,
-    TypeVar,
     get_args,
 )
 
@@ -22,15 +18,13 @@ from heliograph._util.public_classes import set_module
 from heliograph.modboss._object_types import BITS, ObjectType
 from heliograph.modboss.errors import CodecInputError, shown
 
-_T = TypeVar("_T")
-
 Endian: TypeAlias = Literal["big", "little"]
 """Whether the most significant (`big`) or least significant (`little`) part comes first."""
 
-Compiled: TypeAlias = tuple[str | None, Callable[[Any], Any] | None]
+type Compiled = tuple[str | None, Callable[[Any], Any] | None]
 """A `struct` format code for big-endian registers, and a function to post-process its result."""
 
-Encoder: TypeAlias = Callable[[Any, Mapping[str, Any]], list[Any]]
+type Encoder = Callable[[Any, Mapping[str, Any]], list[Any]]
 """Converts a value, given the operation's context, to what is written to each of its addresses."""
 
 _ENDIANS: Final = get_args(Endian)
@@ -63,7 +57,7 @@ def unwrap_integer(value: Any) -> Any:
 
 
 @set_module("heliograph.modboss.codecs")
-class Codec(ABC, Generic[_T]):
+class Codec[T](ABC):
     """Base class of the built-in codecs.
 
     A custom codec can be any object with `encode` and `decode` methods. If it derives from this
@@ -92,7 +86,7 @@ class Codec(ABC, Generic[_T]):
     bits: bool = False
 
     @abstractmethod
-    def encode(self, value: _T, metadata: Metadata, /) -> Any:
+    def encode(self, value: T, metadata: Metadata, /) -> Any:
         """Encode a value into one register or bit, or a list of them.
 
         Raises:
@@ -101,7 +95,7 @@ class Codec(ABC, Generic[_T]):
         """
 
     @abstractmethod
-    def decode(self, value: Any, metadata: Metadata, /) -> _T:
+    def decode(self, value: Any, metadata: Metadata, /) -> T:
         """Decode one register or bit, or a list of them.
 
         Raises:
@@ -109,7 +103,7 @@ class Codec(ABC, Generic[_T]):
             CodecInputError: The input does not consist of registers or bits.
         """
 
-    def fitted(self, count: int) -> Codec[_T]:  # noqa: ARG002 - used by subclasses
+    def fitted(self, count: int) -> Codec[T]:  # noqa: ARG002 - used by subclasses
         """Return this codec specialized for a mapping of `count` addresses, by default itself.
 
         Raises:
@@ -126,11 +120,11 @@ class Codec(ABC, Generic[_T]):
 
 
 @set_module("heliograph.modboss.codecs")
-class RegisterCodec(Codec[_T]):
+class RegisterCodec[T](Codec[T]):
     """A codec that treats its registers as a byte string, with each register's high byte first."""
 
     @abstractmethod
-    def to_bytes(self, value: _T, size: int, /) -> bytes:
+    def to_bytes(self, value: T, size: int, /) -> bytes:
         """Encode a value into `size` bytes.
 
         Raises:
@@ -138,18 +132,18 @@ class RegisterCodec(Codec[_T]):
         """
 
     @abstractmethod
-    def from_bytes(self, data: bytes, /) -> _T:
+    def from_bytes(self, data: bytes, /) -> T:
         """Decode the bytes of all registers of the mapping.
 
         Raises:
             CodecError: The bytes are not valid in this encoding.
         """
 
-    def encode(self, value: _T, metadata: Metadata, /) -> list[int]:
+    def encode(self, value: T, metadata: Metadata, /) -> list[int]:
         count = metadata.address_count
         return list(struct.unpack(f">{count}H", self.to_bytes(value, 2 * count)))
 
-    def decode(self, value: Any, _metadata: Metadata, /) -> _T:
+    def decode(self, value: Any, _metadata: Metadata, /) -> T:
         registers = value if isinstance(value, list) else [value]
         try:
             data = struct.pack(f">{len(registers)}H", *registers)
@@ -157,7 +151,7 @@ class RegisterCodec(Codec[_T]):
             raise CodecInputError(f"{shown(value)} does not consist of 16-bit registers") from None
         return self.from_bytes(data)
 
-    def fitted(self, count: int) -> Codec[_T]:
+    def fitted(self, count: int) -> Codec[T]:
         if self.registers is not None and count != self.registers:
             noun = "register" if self.registers == 1 else "registers"
             raise ValueError(f"{self.name} takes {self.registers} {noun}, not {count}")

@@ -1,15 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """The codec registry, which resolves a mapping's codec name and options to its functions."""
 
-from __future__ import annotations
-
 import datetime as dt
 import enum
 from collections.abc import Callable
 from collections.abc import Mapping as MappingOf
 from functools import partial
 from itertools import takewhile
-from typing import Any, Final, NamedTuple, TypeVar, get_args, overload
+from typing import Any, Final, NamedTuple, get_args, overload
 
 from heliograph._util.files.problems import did_you_mean
 from heliograph._util.lazy_patterns import lazy_pattern
@@ -46,10 +44,8 @@ from heliograph.modboss.errors import (
     shown,
 )
 
-_T = TypeVar("_T")
 
-
-class Nullable(RegisterCodec[_T | None]):
+class Nullable[T](RegisterCodec[T | None]):
     """Wraps a codec so that sentinel values decode to None.
 
     A sentinel is either a value written as a string, or the integer formed by all of the value's
@@ -65,7 +61,7 @@ class Nullable(RegisterCodec[_T | None]):
     """
 
     def __init__(
-        self, codec: RegisterCodec[_T], missing: Any, parse: Callable[[str], Any] | None = None
+        self, codec: RegisterCodec[T], missing: Any, parse: Callable[[str], Any] | None = None
     ) -> None:
         self.name: str = codec.name
         self.registers: int | None = codec.registers
@@ -91,7 +87,7 @@ class Nullable(RegisterCodec[_T | None]):
         size = 2 * (self.registers or 2)  # a timestamp has no fixed size
         return self._codec.from_bytes(self._codec.to_bytes(self._parse(text), size))
 
-    def fitted(self, count: int) -> Codec[_T | None]:
+    def fitted(self, count: int) -> Codec[T | None]:
         fitted: Any = self._codec.fitted(count)
         for sentinel in self._missing:
             if not isinstance(sentinel, str) and sentinel >= 1 << 16 * count:
@@ -106,7 +102,7 @@ class Nullable(RegisterCodec[_T | None]):
             value = self._missing_values.get(first, first)
         return self._codec.to_bytes(value, size)
 
-    def from_bytes(self, data: bytes, /) -> _T | None:
+    def from_bytes(self, data: bytes, /) -> T | None:
         if int.from_bytes(data, "big") in self._missing:
             return None
         value = self._codec.from_bytes(data)

@@ -1,26 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 """Codecs for dates, date-times and Unix timestamps."""
 
-from __future__ import annotations
-
 import datetime as dt
 import struct
 from contextlib import suppress
 from copy import copy
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 lazy from zoneinfo import ZoneInfo
 
 from heliograph.modboss.codecs._base import Codec, Compiled, Endian, RegisterCodec
 from heliograph.modboss.codecs._numbers import IntName, integer
 from heliograph.modboss.errors import CodecError, CodecInputError, shown
 
-_T = TypeVar("_T")
-
 _EPOCH: Final = dt.datetime(1970, 1, 1, tzinfo=dt.UTC)
 _BASES: Final[dict[int, IntName]] = {2: "uint32", 4: "uint64"}
 
 
-class _Calendar(RegisterCodec[_T]):
+class _Calendar[T](RegisterCodec[T]):
     """A date or date-time whose components each occupy a register or one byte of a register.
 
     Args:

@@ -1,30 +1,26 @@
 # SPDX-License-Identifier: Apache-2.0
 """Codecs for enums and flags, which map integers and bits to names."""
 
-from __future__ import annotations
-
 import enum
 import struct
 from abc import abstractmethod
 from collections.abc import Iterable
 from collections.abc import Mapping as MappingOf
 from copy import copy
-from typing import Any, ClassVar, Literal, TypeAlias, TypeVar
+from typing import Any, ClassVar, Literal
 
 from heliograph.modboss.codecs._base import Codec, Compiled, Endian, RegisterCodec
 from heliograph.modboss.codecs._numbers import IntName, Number, integer
 from heliograph.modboss.errors import CodecError, CodecInputError, listed, shown
 
-Unlisted: TypeAlias = Literal["number"]
+type Unlisted = Literal["number"]
 """With `"number"`, an enum value that has no name decodes to its integer."""
 
-_T = TypeVar("_T")
-_E = TypeVar("_E", bound=enum.Enum)
 
 _UNSIGNED: dict[int, IntName] = {1: "uint16", 2: "uint32", 4: "uint64"}
 
 
-class IntegerBackedCodec(RegisterCodec[_T]):
+class IntegerBackedCodec[T](RegisterCodec[T]):
     """Base class of the codecs that reinterpret an integer of one, two or four registers.
 
     Args:
@@ -52,18 +48,18 @@ class IntegerBackedCodec(RegisterCodec[_T]):
         self.registers: int | None = self._base.registers if base is not None else None
 
     @abstractmethod
-    def to_number(self, value: _T, /) -> int:
+    def to_number(self, value: T, /) -> int:
         """Encode into an integer."""
 
     @abstractmethod
-    def from_number(self, number: int, /) -> _T:
+    def from_number(self, number: int, /) -> T:
         """Decode an integer."""
 
     @abstractmethod
     def numbers(self) -> Iterable[int]:
         """Return the integers that the underlying type must be able to represent."""
 
-    def fitted(self, count: int) -> Codec[_T]:
+    def fitted(self, count: int) -> Codec[T]:
         if self.registers is None:
             if count not in _UNSIGNED:
                 raise ValueError(f"{self.name} takes 1, 2 or 4 registers, not {count}")
@@ -119,11 +115,11 @@ class IntegerBackedCodec(RegisterCodec[_T]):
             options["missing"] = self._base.sentinels
         return options
 
-    def to_bytes(self, value: _T, size: int, /) -> bytes:
+    def to_bytes(self, value: T, size: int, /) -> bytes:
         absent = value is None and self._missing is not None
         return self._base.to_bytes(None if absent else self.to_number(value), size)
 
-    def from_bytes(self, data: bytes, /) -> _T:
+    def from_bytes(self, data: bytes, /) -> T:
         return self._from_optional_number(self._base.from_bytes(data))
 
     def compiled(self, count: int) -> Compiled:
@@ -139,13 +135,13 @@ class IntegerBackedCodec(RegisterCodec[_T]):
             raise CodecError(text, "out_of_range", codec=self.name, value=part)
         return part
 
-    def _from_optional_number(self, number: int | None) -> _T:
+    def _from_optional_number(self, number: int | None) -> T:
         if number is None:
             return None  # type: ignore[return-value]  # only if `missing` is set
         return self.from_number(number)
 
 
-class Enumeration(IntegerBackedCodec[_E]):
+class Enumeration[E: enum.Enum](IntegerBackedCodec[E]):
     """A member of an `enum.Enum` with integer values, or a combination of `enum.Flag` members.
 
     Args:
@@ -162,7 +158,7 @@ class Enumeration(IntegerBackedCodec[_E]):
 
     def __init__(
         self,
-        members: type[_E],
+        members: type[E],
         base: IntName | None = None,
         word_order: Endian = "big",
         byte_order: Endian = "big",
@@ -177,7 +173,7 @@ class Enumeration(IntegerBackedCodec[_E]):
         if not values or not all(type(value) is int for value in values):
             raise ValueError(f"{self.name} must have members, and integers as their values")
         self._numbers = values
-        self._by_number: dict[int, _E] = (
+        self._by_number: dict[int, E] = (
             {} if issubclass(members, enum.Flag) else {member.value: member for member in members}
         )
 
@@ -187,7 +183,7 @@ class Enumeration(IntegerBackedCodec[_E]):
     def labels(self) -> tuple[str, ...]:
         return tuple([member.name for member in self._members])
 
-    def member(self, name: str) -> _E:
+    def member(self, name: str) -> E:
         """Return the member with one of the names in `labels`."""
         return self._members[name]
 
@@ -206,7 +202,7 @@ class Enumeration(IntegerBackedCodec[_E]):
         number: int = value.value
         return number
 
-    def from_number(self, number: int, /) -> _E:
+    def from_number(self, number: int, /) -> E:
         member = self._by_number.get(number)
         if member is not None:
             return member
@@ -218,7 +214,7 @@ class Enumeration(IntegerBackedCodec[_E]):
             raise _not_a_member_error(self.name, number, self._numbers) from None
 
 
-class _Named(IntegerBackedCodec[_T]):
+class _Named[T](IntegerBackedCodec[T]):
     """Base class of the codecs that name states or bits. Names need not be unique."""
 
     _names: dict[int, str]

@@ -45,7 +45,7 @@ IntName: TypeAlias = Literal[
     "uint64",
 ]
 FloatName: TypeAlias = Literal["float16", "float32", "float64"]
-Scale: TypeAlias = int | float | str | Decimal
+type Scale = int | float | str | Decimal
 
 _STRUCT_CODES: Final[dict[str, tuple[str, int]]] = {
     "int16": ("h", 1),

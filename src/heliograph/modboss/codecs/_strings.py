@@ -1,22 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """Codecs for strings, byte strings, and IP and MAC addresses."""
 
-from __future__ import annotations
-
 import ipaddress
 import re
 from abc import abstractmethod
-from typing import Any, Final, Literal, TypeAlias, TypeVar
+from typing import Any, Final, Literal
 
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph.modboss.codecs._base import Endian, Metadata, Order, RegisterCodec
 from heliograph.modboss.errors import CodecError, CodecInputError, shown
 
-_T = TypeVar("_T")
-
 _SURROGATE: Final = lazy_pattern("[\ud800-\udfff]")
 
-Pad: TypeAlias = Literal["nul", "space"]
+type Pad = Literal["nul", "space"]
 """The padding that fills the registers after a string."""
 
 _PADS: Final[dict[Pad, bytes]] = {"nul": b"\0", "space": b" "}
@@ -40,24 +36,24 @@ def text_in(data: bytes) -> tuple[bytes, bool]:
     return data.partition(b"\0")[0], False
 
 
-class _Ordered(RegisterCodec[_T]):
+class _Ordered[T](RegisterCodec[T]):
     """Base class of the codecs with configurable word order and byte order."""
 
     def __init__(self, word_order: Endian = "big", byte_order: Endian = "big") -> None:
         self._order = Order(word_order, byte_order)
 
     @abstractmethod
-    def encode_bytes(self, value: _T, size: int, /) -> bytes:
+    def encode_bytes(self, value: T, size: int, /) -> bytes:
         """Encode into big-endian bytes."""
 
     @abstractmethod
-    def decode_bytes(self, data: bytes, /) -> _T:
+    def decode_bytes(self, data: bytes, /) -> T:
         """Decode big-endian bytes."""
 
-    def to_bytes(self, value: _T, size: int, /) -> bytes:
+    def to_bytes(self, value: T, size: int, /) -> bytes:
         return self._order(self.encode_bytes(value, size))
 
-    def from_bytes(self, data: bytes, /) -> _T:
+    def from_bytes(self, data: bytes, /) -> T:
         return self.decode_bytes(self._order(data))
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 __all__ = ["PARTS", "QUANTITIES", "Meaning", "Quantity", "meaning"]
@@ -108,13 +107,13 @@ def meaning(name: str) -> Meaning | None:
 
 
 _PHASE: Final = re.compile(r"_(?:l([123])|(?:phase|line|ph)_([123abcrst])|([abcrst])_phase)(?=_)")
-_PHASES: Final = MappingProxyType(dict(zip("123abcrst", "123" * 3, strict=True)))
+_PHASES: Final = frozendict(zip("123abcrst", "123" * 3, strict=True))
 # Words that don't affect which quantity a name refers to.
 _FILLERS: Final = frozenset(
     {"ac", "instantaneous", "line", "n", "neutral", "of", "phase", "sum", "supply", "system", "to",
      "total"}
 )  # fmt: skip
-_QUANTITY_BY_WORDS: Final[Mapping[frozenset[str], str]] = MappingProxyType(
+_QUANTITY_BY_WORDS: Final[Mapping[frozenset[str], str]] = frozendict(
     {
         frozenset(words.split()): quantity
         for quantity, variants in {

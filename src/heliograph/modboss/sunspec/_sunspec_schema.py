@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterable
-from types import MappingProxyType
 from typing import Any, Final
 
 from heliograph._util.public_classes import set_module
@@ -71,7 +70,7 @@ def schema_of(layout: Layout) -> type[SunSpec]:
     for name in dict.fromkeys([*layout.default_names, *layout.values]):
         place = layout.first(name)
         mappings[name] = _build_mapping(name, place.point, layout.unit(name), place.address)
-    schema_type.mappings = MappingProxyType(mappings)
+    schema_type.mappings = frozendict(mappings)
     return schema_type  # type: ignore[no-any-return]  # the new class derives from SunSpec
 
 
@@ -107,7 +106,7 @@ def _build_point_mappings(prefix: str, points: Iterable[Point]) -> dict[str, Map
     }
 
 
-SunSpec.mappings = MappingProxyType(_possible_mappings())
+SunSpec.mappings = frozendict(_possible_mappings())
 SunSpec.schema_name = "sunspec"
 # SolarEdge inverters take several seconds to respond to some requests.
 SunSpec.schema_settings = Settings(connection=Connection(timeout=5.0))

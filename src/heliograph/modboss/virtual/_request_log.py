@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from heliograph._util.public_classes import set_module
@@ -20,7 +19,7 @@ class Function(NamedTuple):
     label: str
 
 
-FUNCTIONS: Final = MappingProxyType(
+FUNCTIONS: Final = frozendict(
     {
         1: Function("coil", False, "read coils"),
         2: Function("discrete_input", False, "read discrete inputs"),

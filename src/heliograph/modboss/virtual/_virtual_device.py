@@ -11,7 +11,6 @@ import time
 from collections import deque
 from collections.abc import Callable, Collection, Container, Iterable, Mapping, Sequence
 from dataclasses import replace
-from types import MappingProxyType
 from typing import Any, Final, Literal, NamedTuple
 
 from heliograph._util.public_classes import set_module
@@ -134,7 +133,7 @@ class VirtualDevice:
         """Exceptions raised by scripts. Each caused a response with exception code 4."""
         self.on_request: Callable[[Request], object] | None = None
         """A callback for each incoming request. It runs in the server's thread; don't block."""
-        self._context = MappingProxyType(dict(context or {}))
+        self._context = frozendict(context or {})
         self._clock = clock
         self._started_at = clock()
         self._lock = threading.RLock()

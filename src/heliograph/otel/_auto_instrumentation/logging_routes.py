@@ -18,11 +18,11 @@ from contextlib import suppress
 from functools import lru_cache, wraps
 from inspect import isfunction
 from queue import Queue, SimpleQueue
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 from weakref import WeakSet, ref
 
-Kind: TypeAlias = Literal["otel", "queue", "memory", "loguru", "socket"]
-Route: TypeAlias = tuple[logging.Handler, ...]
+type Kind = Literal["otel", "queue", "memory", "loguru", "socket"]
+type Route = tuple[logging.Handler, ...]
 
 _MAX_CACHED_CLASSES: Final = 256
 # While a handler belongs to no logger, all loggers are searched at doubling intervals up to this.

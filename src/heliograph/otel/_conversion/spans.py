@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from opentelemetry import trace
 from opentelemetry.context import Context
@@ -100,7 +100,7 @@ lazy from heliograph.otel._conversion.logs import EmitLog, LogBridge
 
 __all__ = ["OwnTracing", "SpanBridge"]
 
-_SpanKey: TypeAlias = "tuple[str, Hashable]"
+type _SpanKey = "tuple[str, Hashable]"
 """The name of a span in the catalog, and the operation's `telemetry_span_context`."""
 
 _SPAN_KINDS: Final = {kind.name.lower(): kind for kind in SpanKind}

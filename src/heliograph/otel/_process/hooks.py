@@ -71,7 +71,7 @@ from collections.abc import Callable, Collection, Generator
 from contextlib import contextmanager
 from functools import wraps
 from types import FunctionType
-from typing import Any, Final, Literal, ParamSpec, TypeAlias, get_args
+from typing import Any, Final, Literal, TypeAlias, get_args
 
 HookName: TypeAlias = Literal[
     "signals",
@@ -92,7 +92,6 @@ ALL_HOOKS: Final = "all"
 DISABLED_HOOKS_ENV_VAR: Final = "HELIOGRAPH_DISABLED_HOOKS"
 
 _log: Final = logging.getLogger("heliograph.otel")
-_Params = ParamSpec("_Params")
 _failed_features: Final[set[str]] = set()
 
 
@@ -139,15 +138,15 @@ def is_enabled(name: HookName) -> bool:
     return name in enabled_hooks(process_hooks.disabled)
 
 
-def hook(name: HookName) -> Callable[[Callable[_Params, object]], Callable[_Params, None]]:
+def hook[**P](name: HookName) -> Callable[[Callable[P, object]], Callable[P, None]]:
     """Decorate a function that installs a hook, so that it is skipped if the hook is disabled.
 
     The function is also `guarded`, so it never raises into the application.
     """
 
-    def decorate(install: Callable[_Params, object]) -> Callable[_Params, None]:
+    def decorate(install: Callable[P, object]) -> Callable[P, None]:
         @wraps(install)
-        def install_if_enabled(*args: _Params.args, **options: _Params.kwargs) -> None:
+        def install_if_enabled(*args: P.args, **options: P.kwargs) -> None:
             if is_enabled(name):
                 with guarded(f"The {name} hook"):
                     install(*args, **options)

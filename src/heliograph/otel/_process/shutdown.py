@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from queue import SimpleQueue
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from heliograph._util.forks.threads import BackgroundThread
 from heliograph._util.loss_logger import LossLogger
@@ -20,7 +20,7 @@ from heliograph.otel._process.gevent_support import create_inbox
 
 _loss_log: Final = LossLogger("heliograph.otel")
 
-ShutdownPhase: TypeAlias = Literal["now", "first", "last", "killed soon"]
+type ShutdownPhase = Literal["now", "first", "last", "killed soon"]
 """The shutdown phase: the process exits immediately (`now`), the other `atexit` handlers are about
 to run (`first`) or have run (`last`), or the process continues until it is killed."""
 

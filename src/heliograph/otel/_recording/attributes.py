@@ -17,7 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from math import isfinite
-from typing import Any, Final, NamedTuple, NoReturn, TypeAlias
+from typing import Any, Final, NamedTuple, NoReturn
 
 from heliograph._plain import Limits as PlainLimits
 from heliograph._plain import number_of, plain, text_of, unwrapped
@@ -40,13 +40,11 @@ from heliograph.otel._recording.exceptions import encodable
 from heliograph.otel._recording.omitted_values import OmittedValues, problem_of
 lazy from heliograph.catalog._redaction.export_redactor import ExportRedactor
 
-Scalar: TypeAlias = "str | int | float | bool"
-Value: TypeAlias = (
-    "Scalar | tuple[str, ...] | tuple[int, ...] | tuple[float, ...] | tuple[bool, ...]"
-)
-Attributes: TypeAlias = dict[str, Any]
+type Scalar = "str | int | float | bool"
+type Value = "Scalar | tuple[str, ...] | tuple[int, ...] | tuple[float, ...] | tuple[bool, ...]"
+type Attributes = dict[str, Any]
 """Attribute name -> `Value`; `Any`, because the SDK's own type for values is invariant."""
-Conversion: TypeAlias = tuple[object, Iterable[object], Attributes, int]
+type Conversion = tuple[object, Iterable[object], Attributes, int]
 """The settings and keys, the values, the resulting attributes, and how many more are allowed."""
 
 
@@ -86,7 +84,7 @@ class _FieldMapping(NamedTuple):
     convert: _Convert
 
 
-_Step: TypeAlias = tuple[bool, str, str, Any, _FieldMapping]
+type _Step = tuple[bool, str, str, Any, _FieldMapping]
 """Whether a mapping reads the metadata, its key and attribute name, the type that may need no
 conversion, and the mapping.
 
@@ -295,7 +293,7 @@ _INT64_LIMIT: Final = 2**63
 _INT64_MIN: Final = -_INT64_LIMIT
 _BYTES_TYPES: Final = (bytes, bytearray, memoryview)
 _COLLECTION_TYPES: Final = (list, tuple, dict, set, frozenset)
-_Convert: TypeAlias = Callable[[object, AttributeLimits], tuple[Any, bool]]
+type _Convert = Callable[[object, AttributeLimits], tuple[Any, bool]]
 
 
 def converter(attribute: Attribute) -> _Convert:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import weakref
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any
 
 from opentelemetry.context import Context, get_current
 from opentelemetry.trace import SpanKind, get_current_span
@@ -25,7 +25,7 @@ from heliograph._core.context import (
 )
 from heliograph._util.libraries import in_anyio_worker_thread
 
-_CONFLICTING: Final = object()
+_CONFLICTING = sentinel("_CONFLICTING")
 
 
 class HandledRequest(Scope):

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from opentelemetry import trace
 from opentelemetry.context import Context
@@ -32,10 +32,8 @@ from heliograph.otel._recording.head_sampling import follows_local_parent, ignor
 from heliograph.otel._recording.ids import RandomIds
 from heliograph.otel._recording.recorded_span import Operation
 
-_Data: TypeAlias = "Mapping[str, Any]"
-SpanFactory: TypeAlias = Callable[
-    [Context, int, _Data, _Data, SpanContext | None], ContextSpan | None
-]
+type _Data = "Mapping[str, Any]"
+type SpanFactory = Callable[[Context, int, _Data, _Data, SpanContext | None], ContextSpan | None]
 """Creates a span from a parent context, a start time, the start event's data and a twin's IDs.
 
 It returns None if nothing needs the span.

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import lru_cache
 from operator import is_
 from traceback import StackSummary
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from heliograph import Error, Ok
 from heliograph._core.policy import Policy, record
@@ -48,7 +48,7 @@ _MAX_KEYS: Final = 1000  # across all events with the same first name segment
 # These values become `error.type` and `exception.type`, or are not exported.
 _OUTCOME_TYPES: Final = (Ok, Error, BaseException, StackSummary)
 
-_Part: TypeAlias = tuple[str, frozenset[str], dict[str, str]]
+type _Part = tuple[str, frozenset[str], dict[str, str]]
 """`measurements` or `metadata`, the keys to skip, and a cache of the public keys' attributes."""
 
 

@@ -8,7 +8,7 @@ import os
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import replace
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from heliograph import EMPTY, HandlerInfo, HandlerNotFoundError, Telemetry, default
 from heliograph._core.declared_catalogs import (
@@ -41,7 +41,7 @@ from heliograph.otel._settings.variable_parsing import Environment
 
 type _AttachExport = Callable[[Callable[[str], bool]], Callable[[], object]]
 
-Catalogs: TypeAlias = Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
+type Catalogs = Catalog | str | os.PathLike[str] | Iterable[str | os.PathLike[str]] | None
 
 _DISABLED_ENV_VAR: Final = "OTEL_PYTHON_DISABLED_INSTRUMENTATIONS"
 

@@ -4,27 +4,25 @@
 from __future__ import annotations
 
 import time
-from typing import Final, Generic, TypeVar
-
-_T = TypeVar("_T")
+from typing import Final
 
 _MAX_AGE_S: Final = 60.0
 """For how long the closing of an inbox counts as the start of a shutdown."""
 _MAX_NAMES: Final = 10_000
 
 
-class RecentlyClosed(Generic[_T]):
+class RecentlyClosed[T]:
     """A value for each name that was closed within the last minute."""
 
     def __init__(self) -> None:
-        self._entries: dict[str, tuple[float, _T]] = {}  # with their expiry, oldest first
+        self._entries: dict[str, tuple[float, T]] = {}  # with their expiry, oldest first
         self._is_expiring = True
 
     def __contains__(self, name: str) -> bool:
         self._expire()
         return name in self._entries
 
-    def add(self, name: str, value: _T) -> None:
+    def add(self, name: str, value: T) -> None:
         """Remember a name, in place of any earlier entry."""
         self.discard(name)
         self._entries[name] = (time.monotonic() + _MAX_AGE_S, value)
@@ -34,7 +32,7 @@ class RecentlyClosed(Generic[_T]):
         """Forget a name."""
         self._entries.pop(name, None)
 
-    def values(self) -> list[_T]:
+    def values(self) -> list[T]:
         """Return the values, oldest first."""
         self._expire()
         return [value for _, value in self._entries.values()]

@@ -39,7 +39,7 @@ from collections.abc import Callable, Hashable, Iterable, Iterator
 from dataclasses import dataclass, field
 from enum import IntEnum
 from operator import itemgetter
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from heliograph._util.backoff import exponential_backoff
 from heliograph._util.public_classes import set_module
@@ -49,7 +49,6 @@ from heliograph.partisan.wire import Atom
 
 __all__ = ["DeliveryConfig", "IncomingStream", "OutgoingStream", "Verdict"]
 
-_T = TypeVar("_T")
 
 _FIRST_ITEM: Final = itemgetter(0)
 _MAX_BACKOFF_DOUBLINGS: Final = 16
@@ -96,11 +95,11 @@ class DeliveryConfig(Timed):
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class Entry(Generic[_T]):
+class Entry[T]:
     """The record of one message, which follows it from stream to stream."""
 
     serial: int
-    payload: _T
+    payload: T
     size: int
     sent_at: int | None
     """When the message was last sent, or None while it is waiting to be sent."""
@@ -110,7 +109,7 @@ def _total_size(entries: Iterable[Entry[Any]]) -> int:
     return sum(entry.size for entry in entries)
 
 
-class _UnreadMessages(Generic[_T]):
+class _UnreadMessages[T]:
     """Acknowledged messages that the peer's application has not read yet, by message number.
 
     These messages would be lost if the peer crashed, so the sender retains them until it gets a
@@ -121,17 +120,17 @@ class _UnreadMessages(Generic[_T]):
     __slots__ = ("_entries", "_numbers")
 
     def __init__(self) -> None:
-        self._entries: list[Entry[_T]] = []
+        self._entries: list[Entry[T]] = []
         self._numbers: list[int] = []  # ascending
 
     def __len__(self) -> int:
         """Return the number of retained messages."""
         return len(self._entries)
 
-    def __iter__(self) -> Iterator[Entry[_T]]:
+    def __iter__(self) -> Iterator[Entry[T]]:
         return iter(self._entries)
 
-    def add(self, first_number: int, entries: list[Entry[_T]]) -> None:
+    def add(self, first_number: int, entries: list[Entry[T]]) -> None:
         """Retain the consecutive messages that an acknowledgment covered."""
         start = bisect_left(self._numbers, first_number)  # a reused stream index can be lower
         self._entries[start:start] = entries
@@ -150,7 +149,7 @@ class _UnreadMessages(Generic[_T]):
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class OutgoingStream(Generic[_T]):
+class OutgoingStream[T]:
     """The send window for one lane of one channel to one peer.
 
     A lane has one *shared* stream, which owns a *per-name* stream for each destination that the
@@ -191,22 +190,22 @@ class OutgoingStream(Generic[_T]):
     unsent: int = field(default=0, init=False)
     """Number of messages in the window that are waiting to be sent."""
     unsent_bytes: int = field(default=0, init=False)
-    per_name_streams: dict[Hashable, OutgoingStream[_T]] = field(default_factory=dict, init=False)
+    per_name_streams: dict[Hashable, OutgoingStream[T]] = field(default_factory=dict, init=False)
     """Per-name streams for the names that the peer has refused."""
-    idle_streams: list[OutgoingStream[_T]] = field(default_factory=list, init=False)
+    idle_streams: list[OutgoingStream[T]] = field(default_factory=list, init=False)
     """Idle per-name streams that can be reused."""
     name: Hashable = field(default=None, init=False)
     """The destination name, if this is a per-name stream."""
-    shared: OutgoingStream[_T] | None = field(default=None, init=False)
+    shared: OutgoingStream[T] | None = field(default=None, init=False)
     """The parent stream, if this is a per-name stream."""
     refused: bool = field(default=False, init=False)
     """Whether the peer has refused the first message."""
     recovered: int = field(default=0, init=False)
     """Number of acknowledged but unread messages resent to the peer's next incarnation."""
-    unread: _UnreadMessages[_T] | None = field(default=None, init=False)
+    unread: _UnreadMessages[T] | None = field(default=None, init=False)
     """Acknowledged messages that the peer's application has not read yet, or None if the peer sends
     no read receipts."""
-    _window: OrderedDict[int, Entry[_T]] = field(default_factory=OrderedDict, init=False)
+    _window: OrderedDict[int, Entry[T]] = field(default_factory=OrderedDict, init=False)
     """The unacknowledged messages, by sequence number."""
     _last_read_number: int = field(default=0, init=False)
     _progress_at: int = field(default=0, init=False)
@@ -230,22 +229,22 @@ class OutgoingStream(Generic[_T]):
         return sequence - next(iter(self._window)) + 1 if sequence in self._window else 0
 
     @property
-    def oldest(self) -> _T:
+    def oldest(self) -> T:
         """The first unacknowledged message."""
         return next(self.entries()).payload
 
-    def entries(self) -> Iterator[Entry[_T]]:
+    def entries(self) -> Iterator[Entry[T]]:
         """Iterate over the records of the unacknowledged messages, oldest first."""
         return iter(self._window.values())
 
-    def unacknowledged(self) -> Iterator[tuple[int, _T]]:
+    def unacknowledged(self) -> Iterator[tuple[int, T]]:
         """Yield the number and payload of each unacknowledged message, oldest first."""
         for sequence, entry in self._window.items():
             yield self.base + sequence, entry.payload
 
     # --- sending ---
 
-    def offer(self, payload: _T, size: int, now: int, *, sent: bool = True) -> int:
+    def offer(self, payload: T, size: int, now: int, *, sent: bool = True) -> int:
         """Add a message to the window and return its number, or 0 if the window is full.
 
         Args:
@@ -259,11 +258,11 @@ class OutgoingStream(Generic[_T]):
             return 0
         return self.add(payload, size, now, sent=sent)
 
-    def add(self, payload: _T, size: int, now: int, *, sent: bool) -> int:
+    def add(self, payload: T, size: int, now: int, *, sent: bool) -> int:
         """Like `offer`, for a caller that has already checked the window's capacity."""
         return self._append(Entry(next(self.serials), payload, size, now if sent else None), now)
 
-    def _append(self, entry: Entry[_T], now: int) -> int:
+    def _append(self, entry: Entry[T], now: int) -> int:
         if not self._window:
             self._progress_at = now
         sequence = self.next_sequence
@@ -277,7 +276,7 @@ class OutgoingStream(Generic[_T]):
             self.unsent_bytes += entry.size
         return self.base + sequence
 
-    def next_batch(self, now: int) -> list[tuple[int, _T]]:
+    def next_batch(self, now: int) -> list[tuple[int, T]]:
         """Return the next batch of a per-name stream, oldest first, and mark it as sent.
 
         A batch only replaces what has been acknowledged, because the inbox may be nearly full.
@@ -285,7 +284,7 @@ class OutgoingStream(Generic[_T]):
         unsent = [sequence for sequence, entry in self._sendable() if entry.sent_at is None]
         return self._mark_sent(unsent, now)
 
-    def _sendable(self) -> Iterator[tuple[int, Entry[_T]]]:
+    def _sendable(self) -> Iterator[tuple[int, Entry[T]]]:
         """Yield the start of a per-name stream's window: the messages that may be in flight."""
         size = 0
         for sequence, entry in itertools.islice(self._window.items(), _PER_NAME_IN_FLIGHT_MESSAGES):
@@ -294,7 +293,7 @@ class OutgoingStream(Generic[_T]):
             if size >= _PER_NAME_IN_FLIGHT_BYTES or self.refused:
                 return
 
-    def resend(self, now: int) -> list[tuple[int, _T]]:
+    def resend(self, now: int) -> list[tuple[int, T]]:
         """Return the messages to send on a new connection, oldest first, and mark them as sent.
 
         A heliograph peer drops duplicates, so it gets all unacknowledged messages. An Erlang peer
@@ -313,7 +312,7 @@ class OutgoingStream(Generic[_T]):
         ]
         return self._mark_sent(sequences, now)
 
-    def due_retransmissions(self, now: int) -> list[tuple[int, _T]]:
+    def due_retransmissions(self, now: int) -> list[tuple[int, T]]:
         """Return the messages due for retransmission, oldest first, and mark them as resent.
 
         For a heliograph peer, the oldest messages are due once the timeout passes without any
@@ -350,7 +349,7 @@ class OutgoingStream(Generic[_T]):
             return max(timeout, transfer_time << min(doublings, _MAX_TRANSFER_DOUBLINGS))
         return timeout
 
-    def _mark_sent(self, sequences: Iterable[int], now: int) -> list[tuple[int, _T]]:
+    def _mark_sent(self, sequences: Iterable[int], now: int) -> list[tuple[int, T]]:
         """Mark messages as sent, and return their numbers and payloads."""
         messages = []
         for sequence in sequences:
@@ -366,7 +365,7 @@ class OutgoingStream(Generic[_T]):
         self._progress_at = now
         return messages
 
-    def _mark_unsent(self, entries: Iterable[Entry[_T]]) -> None:
+    def _mark_unsent(self, entries: Iterable[Entry[T]]) -> None:
         for entry in entries:
             if entry.sent_at is not None:
                 entry.sent_at = None
@@ -434,7 +433,7 @@ class OutgoingStream(Generic[_T]):
     # --- moving messages ---
 
     def move_matching(
-        self, matches: Callable[[_T], bool], into: OutgoingStream[_T] | None, now: int
+        self, matches: Callable[[T], bool], into: OutgoingStream[T] | None, now: int
     ) -> int:
         """Move the matching messages to `into`, or drop them if it is None. Return their count."""
         remaining = []
@@ -482,13 +481,13 @@ class OutgoingStream(Generic[_T]):
         self.cumulative = cumulative
         self.refused = False
 
-    def drop(self) -> list[_T]:
+    def drop(self) -> list[T]:
         """Drop all unacknowledged messages and return them, because their receiver has left."""
         payloads = [entry.payload for entry in self.entries()]
         self._replace_window([], self.next_sequence)
         return payloads
 
-    def _replace_window(self, entries: list[Entry[_T]], first_sequence: int) -> None:
+    def _replace_window(self, entries: list[Entry[T]], first_sequence: int) -> None:
         unsent = [entry for entry in entries if entry.sent_at is None]
         self._window = OrderedDict(enumerate(entries, first_sequence))
         self.next_sequence = first_sequence + len(entries)
@@ -511,7 +510,7 @@ class Verdict(IntEnum):
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class IncomingStream(Generic[_T]):
+class IncomingStream[T]:
     """The receiving side of a stream, which deduplicates and reorders messages.
 
     `accept` compares a message's sequence number with `last_delivered`:
@@ -548,7 +547,7 @@ class IncomingStream(Generic[_T]):
     ack_connection: int = field(default=0, init=False)
     """ID of the connection that carries the acknowledgments, or 0 if none was sent yet."""
     _refusing: bool = field(default=False, init=False)
-    _held: dict[int, tuple[_T, int]] = field(default_factory=dict, init=False)
+    _held: dict[int, tuple[T, int]] = field(default_factory=dict, init=False)
     _bytes: int = field(default=0, init=False)
 
     def __post_init__(self) -> None:
@@ -559,7 +558,7 @@ class IncomingStream(Generic[_T]):
         """Number of buffered out-of-order messages."""
         return len(self._held)
 
-    def accept(self, number: int, payload: _T, size: int = 0) -> Verdict:
+    def accept(self, number: int, payload: T, size: int = 0) -> Verdict:
         """Decide how to handle a message. The stream only stores it if the result is `HELD`.
 
         Args:
@@ -599,19 +598,19 @@ class IncomingStream(Generic[_T]):
         self._bytes = 0
 
     @property
-    def next_buffered(self) -> _T | None:
+    def next_buffered(self) -> T | None:
         """The buffered message that is next in sequence, or None."""
         held = self._held.get(self.last_delivered + 1)
         return None if held is None else held[0]
 
-    def release(self) -> _T:
+    def release(self) -> T:
         """Remove `next_buffered` from the buffer, mark it as delivered and return it."""
         self.last_delivered += 1
         payload, self.last_size = self._held.pop(self.last_delivered)
         self._bytes -= self.last_size
         return payload
 
-    def released(self) -> Iterator[_T]:
+    def released(self) -> Iterator[T]:
         """Yield the buffered messages that are now in sequence. Call this after each `DELIVER`."""
         while self.last_delivered + 1 in self._held:
             yield self.release()

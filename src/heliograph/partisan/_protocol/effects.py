@@ -4,14 +4,14 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from heliograph.partisan._protocol.failure_detection import Outcome
 from heliograph.partisan._protocol.inputs import TimerKey
 from heliograph.partisan.wire import Atom, ListenAddr, NodeSpec, Term
 from heliograph.partisan.wire._messages import Message
 
-Answer: TypeAlias = Literal["requested", "accepted", "rejected"]
+type Answer = Literal["requested", "accepted", "rejected"]
 
 
 class Effect:

@@ -37,7 +37,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from math import log, log10
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 from heliograph._util.public_classes import set_module
 from heliograph.partisan._protocol.time_units import Nanoseconds, Timed
@@ -247,8 +247,8 @@ class Judge(NamedTuple):
     confirmations: int
 
 
-Outcome: TypeAlias = Literal["alive", "down", "gone"]
-Action: TypeAlias = Tell | Probe | Suspect | Judge
+type Outcome = Literal["alive", "down", "gone"]
+type Action = Tell | Probe | Suspect | Judge
 
 
 class Detector:

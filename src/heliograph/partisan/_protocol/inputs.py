@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from heliograph.partisan._protocol.broadcast_handlers import BroadcastHandler
 from heliograph.partisan._protocol.read_positions import ReadPositions
@@ -232,10 +232,10 @@ class Relay:
     """Maximum number of hops after the first. Defaults to `RelayConfig.ttl`."""
 
 
-Request: TypeAlias = Call | AnswerCall | Monitor | Demonitor
+type Request = Call | AnswerCall | Monitor | Demonitor
 """Application requests that address a process on another node."""
 
-Input: TypeAlias = (
+type Input = (
     Start
     | Stop
     | ClockStepped

@@ -18,12 +18,10 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field, replace
 from itertools import chain, islice
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from heliograph.partisan._protocol.acknowledged_messages import Entry, OutgoingStream
 from heliograph.partisan.wire import Atom
-
-_T = TypeVar("_T")
 
 
 class Volume(NamedTuple):
@@ -44,16 +42,16 @@ class Totals:
 
 
 @dataclass(slots=True, eq=False, repr=False)
-class Ledger(Generic[_T]):
+class Ledger[T]:
     """The outstanding messages on one channel to one peer, and the totals of earlier ones."""
 
     peer: Atom
     channel: Atom
     lane_count: int = 0
     """Number of lanes across which partition keys are distributed, or 0 if not decided yet."""
-    lanes: dict[int, OutgoingStream[_T]] = field(default_factory=dict)
+    lanes: dict[int, OutgoingStream[T]] = field(default_factory=dict)
     """The shared stream of each lane."""
-    streams: list[OutgoingStream[_T]] = field(default_factory=list)
+    streams: list[OutgoingStream[T]] = field(default_factory=list)
     """All streams, including per-name and idle ones."""
     _earlier_totals: Totals = field(default_factory=Totals)
 
@@ -112,9 +110,7 @@ class Ledger(Generic[_T]):
             )
         )
 
-    def due_retransmissions(
-        self, now: int
-    ) -> list[tuple[OutgoingStream[_T], list[tuple[int, _T]]]]:
+    def due_retransmissions(self, now: int) -> list[tuple[OutgoingStream[T], list[tuple[int, T]]]]:
         """Return each stream that has overdue messages, with those messages."""
         return [
             (stream, messages)
@@ -122,14 +118,14 @@ class Ledger(Generic[_T]):
             if stream and (messages := stream.due_retransmissions(now))
         ]
 
-    def undelivered(self, name_of: Callable[[Any], Hashable], *, is_down: bool) -> list[Entry[_T]]:
+    def undelivered(self, name_of: Callable[[Any], Hashable], *, is_down: bool) -> list[Entry[T]]:
         """Return the messages that count as dropped if the ledger is cleared now, oldest first.
 
         Args:
             name_of: Returns the destination name of a payload, or None.
             is_down: Whether the peer is down. Otherwise, it can still read what it acknowledged.
         """
-        entries: list[Entry[_T]] = []
+        entries: list[Entry[T]] = []
         for stream in self.streams:
             entries += islice(stream.entries(), stream.read_count, None)
             if is_down and stream.unread:

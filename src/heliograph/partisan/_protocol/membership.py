@@ -20,12 +20,12 @@ import sys
 from bisect import insort
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph.partisan.errors import StateError
 from heliograph.partisan.wire import Atom, NodeSpec, Term, order_key
 
-Tokens: TypeAlias = Mapping[bytes, bool]
+type Tokens = Mapping[bytes, bool]
 
 _STATE: Final = Atom("full_v1")
 _SET: Final = Atom("state_orset")

@@ -47,7 +47,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from math import inf
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 lazy from random import Random
 
 from heliograph._util.public_classes import set_module
@@ -156,7 +156,7 @@ class Wake(NamedTuple):
     at: int
 
 
-TreeEffect: TypeAlias = Push | Wake | Dropped
+type TreeEffect = Push | Wake | Dropped
 """The effects; a `Dropped` is only for telemetry."""
 
 

@@ -18,7 +18,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 from hashlib import blake2b
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 lazy from random import Random
 
 from heliograph._util.public_classes import set_module
@@ -84,7 +84,7 @@ class Passed(NamedTuple):
     relay: Relay
 
 
-Step: TypeAlias = Delivered | Sent | Passed
+type Step = Delivered | Sent | Passed
 
 
 class _SeenMessage(NamedTuple):

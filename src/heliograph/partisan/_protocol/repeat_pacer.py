@@ -14,14 +14,14 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from heliograph.partisan.wire import Atom
 
 _MAX_UNPACED_BACKLOG: Final = 32
 """How many announcements may be repeated on every tick, without waiting for a response."""
 
-Destination: TypeAlias = tuple[Atom, Atom]
+type Destination = tuple[Atom, Atom]
 """A peer and a channel."""
 
 

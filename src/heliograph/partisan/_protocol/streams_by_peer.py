@@ -35,7 +35,7 @@ from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from operator import itemgetter
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from heliograph.partisan._protocol.acknowledged_messages import (
     DeliveryConfig,
@@ -58,7 +58,6 @@ __all__ = [
     "Delivery",
 ]
 
-_T = TypeVar("_T")
 
 _MAX_CLEARED_LEDGERS: Final = 4_096
 """How many ledgers of former peers are kept, so that their totals continue if the peers return."""
@@ -70,7 +69,7 @@ class _DropCounter:
     by_peer: Counter[Atom] = field(default_factory=Counter)
 
 
-class Delivery(Generic[_T]):
+class Delivery[T]:
     """One node's state for acknowledged delivery, in both directions.
 
     Args:
@@ -112,15 +111,15 @@ class Delivery(Generic[_T]):
         self._config = config if config is not None else DeliveryConfig()
         self._indexes = StreamIndexes(self._config.incoming_streams, self._numbers_in_use)
         self._serials = itertools.count()
-        self._ledgers: dict[Atom, dict[Atom, Ledger[_T]]] = {}  # by peer and channel
-        self._cleared_ledgers: dict[tuple[Atom, Atom], Ledger[_T]] = {}  # oldest first
+        self._ledgers: dict[Atom, dict[Atom, Ledger[T]]] = {}  # by peer and channel
+        self._cleared_ledgers: dict[tuple[Atom, Atom], Ledger[T]] = {}  # oldest first
         self.name_of: Callable[[Any], Hashable] = itemgetter(0)
-        self._outgoing_by_key: dict[int, OutgoingStream[_T]] = {}
+        self._outgoing_by_key: dict[int, OutgoingStream[T]] = {}
         self._incarnations: dict[Atom, int | None] = {}  # peer -> heliograph incarnation
-        self._incoming: dict[int, IncomingStream[_T]] = {}
+        self._incoming: dict[int, IncomingStream[T]] = {}
         self._incoming_keys: dict[Atom, list[int]] = {}  # by source, oldest first
         self._departed: dict[Atom, None] = {}  # sources that have left, in order
-        self._pending_acks: dict[int, IncomingStream[_T]] = {}
+        self._pending_acks: dict[int, IncomingStream[T]] = {}
         self._drop_counters: set[_DropCounter] = set()
         self.drop_count: int = 0
         self.reported_drop_count: int = 0
@@ -129,12 +128,12 @@ class Delivery(Generic[_T]):
 
     # --- sending ---
 
-    def ledgers(self, peer: Atom | None = None) -> list[Ledger[_T]]:
+    def ledgers(self, peer: Atom | None = None) -> list[Ledger[T]]:
         """Return the ledgers that are in use, for one peer or for all."""
         peers = self._ledgers.values() if peer is None else [self._ledgers.get(peer, {})]
         return [ledger for channels in peers for ledger in channels.values() if ledger.streams]
 
-    def _ledger(self, peer: Atom, channel: Atom) -> Ledger[_T]:
+    def _ledger(self, peer: Atom, channel: Atom) -> Ledger[T]:
         channels = self._ledgers.setdefault(peer, {})
         if channel not in channels:
             channels[channel] = self._cleared_ledgers.pop((peer, channel), Ledger(peer, channel))
@@ -158,12 +157,12 @@ class Delivery(Generic[_T]):
         finally:
             self._drop_counters.remove(counter)
 
-    def _count_drops(self, peer: Atom, entries: list[Entry[_T]]) -> None:
+    def _count_drops(self, peer: Atom, entries: list[Entry[T]]) -> None:
         self.drop_count += len(entries)
         for counter in self._drop_counters:
             counter.by_peer[peer] += sum(entry.serial < counter.before for entry in entries)
 
-    def outgoing(self, peer: Atom, channel: Atom, lane: int) -> OutgoingStream[_T]:
+    def outgoing(self, peer: Atom, channel: Atom, lane: int) -> OutgoingStream[T]:
         """Return the stream of a lane, creating it on first use. Callers may cache it."""
         try:
             return self._ledgers[peer][channel].lanes[lane]
@@ -172,7 +171,7 @@ class Delivery(Generic[_T]):
             self._ledger(peer, channel).lanes[lane] = stream
             return stream
 
-    def find_outgoing(self, peer: Atom, channel: Atom, lane: int) -> OutgoingStream[_T] | None:
+    def find_outgoing(self, peer: Atom, channel: Atom, lane: int) -> OutgoingStream[T] | None:
         """Return the stream of a lane, or None if it hasn't been used."""
         ledger = self._ledgers.get(peer, {}).get(channel)
         return None if ledger is None else ledger.lanes.get(lane)
@@ -184,16 +183,16 @@ class Delivery(Generic[_T]):
             ledger.lane_count = wanted
         return ledger.lane_count
 
-    def streams(self) -> Iterator[OutgoingStream[_T]]:
+    def streams(self) -> Iterator[OutgoingStream[T]]:
         """Yield the streams to all peers."""
         for ledger in self.ledgers():
             yield from ledger.streams
 
-    def streams_to(self, peer: Atom) -> list[OutgoingStream[_T]]:
+    def streams_to(self, peer: Atom) -> list[OutgoingStream[T]]:
         """Return the streams to one peer."""
         return [stream for ledger in self.ledgers(peer) for stream in ledger.streams]
 
-    def on_acknowledgment(self, number: int, now: int) -> OutgoingStream[_T] | None:
+    def on_acknowledgment(self, number: int, now: int) -> OutgoingStream[T] | None:
         """Apply an acknowledgment, and return the stream if this freed window capacity."""
         stream = self._outgoing_by_key.get(stream_key(number))
         if stream is None or not stream.acknowledge(number, now):
@@ -211,7 +210,7 @@ class Delivery(Generic[_T]):
             if stream.unread is not None:
                 stream.unread.discard(first_number, last_number)
 
-    def apply_refusal(self, number: int, now: int) -> tuple[list[OutgoingStream[_T]], list[_T]]:
+    def apply_refusal(self, number: int, now: int) -> tuple[list[OutgoingStream[T]], list[T]]:
         """Handle a peer's refusal of a message.
 
         Returns:
@@ -236,8 +235,8 @@ class Delivery(Generic[_T]):
         return [stream, per_name], []
 
     def _assign_per_name_stream(
-        self, shared: OutgoingStream[_T], name: Hashable
-    ) -> OutgoingStream[_T] | None:
+        self, shared: OutgoingStream[T], name: Hashable
+    ) -> OutgoingStream[T] | None:
         """Get, reuse or create the stream for a refused name. Return None at the limit."""
         if name in shared.per_name_streams:
             return shared.per_name_streams[name]
@@ -252,7 +251,7 @@ class Delivery(Generic[_T]):
         shared.per_name_streams[name] = stream
         return stream
 
-    def _renumber(self, stream: OutgoingStream[_T], *, cumulative: bool) -> None:
+    def _renumber(self, stream: OutgoingStream[T], *, cumulative: bool) -> None:
         """Give a stream new message numbers, so that the peer treats it as a new one."""
         base = self._new_base(per_name=stream.shared is not None)
         del self._outgoing_by_key[stream_key(stream.base)]
@@ -260,11 +259,11 @@ class Delivery(Generic[_T]):
         self._outgoing_by_key[stream_key(base)] = stream
 
     def _new_stream(
-        self, peer: Atom, channel: Atom, lane: int, shared: OutgoingStream[_T] | None = None
-    ) -> OutgoingStream[_T]:
+        self, peer: Atom, channel: Atom, lane: int, shared: OutgoingStream[T] | None = None
+    ) -> OutgoingStream[T]:
         base = self._new_base(per_name=shared is not None)
         cumulative = self._incarnations.get(peer) is not None
-        stream: OutgoingStream[_T] = OutgoingStream(
+        stream: OutgoingStream[T] = OutgoingStream(
             peer, channel, lane, base, self._config, cumulative=cumulative, serials=self._serials
         )
         stream.shared = shared
@@ -272,7 +271,7 @@ class Delivery(Generic[_T]):
         self._outgoing_by_key[stream_key(base)] = stream
         return stream
 
-    def advance_per_name_stream(self, stream: OutgoingStream[_T], now: int) -> list[tuple[int, _T]]:
+    def advance_per_name_stream(self, stream: OutgoingStream[T], now: int) -> list[tuple[int, T]]:
         """Return the next batch of a per-name stream after an acknowledgment.
 
         Once the stream has drained, messages for the name use the shared stream again.
@@ -319,14 +318,14 @@ class Delivery(Generic[_T]):
         """Return a peer's incarnation, or None if it is an Erlang node or not known yet."""
         return self._incarnations.get(peer)
 
-    def forget(self, peer: Atom, *, is_down: bool = False) -> dict[Atom, list[_T]]:
+    def forget(self, peer: Atom, *, is_down: bool = False) -> dict[Atom, list[T]]:
         """Clear a peer's ledgers, and return the dropped messages by channel; see `ledger`.
 
         Incoming streams are retained until other peers need the capacity, so they can resume if
         the same incarnation returns.
         """
         self._abandon_streams(peer, self._incarnations.pop(peer, None))
-        dropped: dict[Atom, list[_T]] = {}
+        dropped: dict[Atom, list[T]] = {}
         for ledger in self.ledgers(peer):
             key = (peer, ledger.channel)
             entries = ledger.undelivered(self.name_of, is_down=is_down)
@@ -351,7 +350,7 @@ class Delivery(Generic[_T]):
     # --- receiving ---
 
     def accept(
-        self, source: Atom, channel: Atom, number: int, payload: _T, size: int = 0
+        self, source: Atom, channel: Atom, number: int, payload: T, size: int = 0
     ) -> Verdict:
         """Decide how to handle a message from a heliograph node; see `IncomingStream.accept`.
 
@@ -366,7 +365,7 @@ class Delivery(Generic[_T]):
             self._pending_acks[stream_key(number)] = stream
         return verdict
 
-    def incoming(self, source: Atom, channel: Atom, number: int) -> IncomingStream[_T] | None:
+    def incoming(self, source: Atom, channel: Atom, number: int) -> IncomingStream[T] | None:
         """Get or create the stream of a message number. Return None if a limit is reached."""
         key = stream_key(number)
         stream = self._incoming.get(key)
@@ -379,7 +378,7 @@ class Delivery(Generic[_T]):
         stream.channel = channel
         return stream
 
-    def streams_from(self, peer: Atom) -> list[IncomingStream[_T]]:
+    def streams_from(self, peer: Atom) -> list[IncomingStream[T]]:
         """Return the incoming streams from a peer's current incarnation."""
         incarnation = self._incarnations.get(peer)
         keys = self._incoming_keys.get(peer, ())
@@ -399,7 +398,7 @@ class Delivery(Generic[_T]):
         self._pending_acks.clear()
         return [(stream.source, stream.channel, stream.acknowledgement) for stream in streams]
 
-    def defer_eviction(self, stream: IncomingStream[_T]) -> None:
+    def defer_eviction(self, stream: IncomingStream[T]) -> None:
         """Treat a stream as the newest, because its sender still needs it if a refusal is lost."""
         key = stream_key(stream.base)
         keys = self._incoming_keys[stream.source]

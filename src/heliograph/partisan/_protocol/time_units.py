@@ -5,13 +5,13 @@ from __future__ import annotations
 
 from dataclasses import fields
 from datetime import timedelta
-from typing import Any, Final, Self, TypeAlias
+from typing import Any, Final, Self
 
 from heliograph._util.public_classes import annotation_of
 
 # A dataclass field has one type for its argument and its attribute. With `Any`, type checkers
 # accept a `timedelta` argument, and still check uses of the attribute as an `int`.
-Nanoseconds: TypeAlias = int | Any
+type Nanoseconds = int | Any
 """A duration that is passed as a `timedelta` or in nanoseconds, and stored in nanoseconds."""
 
 _MILLISECOND_NS: Final = 1_000_000

@@ -13,7 +13,7 @@ from contextlib import AbstractAsyncContextManager, ExitStack, contextmanager, s
 from functools import partial
 from inspect import isawaitable
 from types import TracebackType
-from typing import Any, ParamSpec, Self, TypeVar, overload
+from typing import Any, Self, overload
 
 from anyio.from_thread import start_blocking_portal
 
@@ -24,9 +24,6 @@ from heliograph.partisan._limits import check_seconds
 from heliograph.partisan._local.inbox import Inbox, ThreadedReader, Traced
 from heliograph.partisan._services.processes import Request
 from heliograph.partisan.errors import InboxClosedError, InboxEmpty, NodeClosedError
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 
 class _Call:
@@ -104,11 +101,11 @@ class LoopThread:
                 call.finished.release()
 
     @overload
-    def run(
+    def run[**P, T](
         self, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T: ...
     @overload
-    def run(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+    def run[**P, T](self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
     def run(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Call a function or coroutine function in the event loop, and wait for its result.
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from math import inf
-from typing import Final, TypeVar
+from typing import Final
 
 from heliograph.erlang._limits import DEFAULT_LIMITS
 from heliograph.partisan._protocol.membership import MembershipState, OrSet, Tokens
@@ -40,22 +40,20 @@ _MAX_CACHED_SETS: Final = 16
 # about as many channels as the limit on a frame's elements allows.
 _MAX_CACHED_ENTRY_BYTES: Final = 32 * 1024 * 1024
 
-_T = TypeVar("_T")
 
-
-class _Cache(dict[bytes, _T]):
+class _Cache[T](dict[bytes, T]):
     """Decodes missing keys on lookup, and starts over when the next one would exceed a limit.
 
     The newest key is always retained, even if it alone exceeds `max_bytes`.
     """
 
-    def __init__(self, parse: Callable[[bytes], _T], max_bytes: int, max_keys: float = inf) -> None:
+    def __init__(self, parse: Callable[[bytes], T], max_bytes: int, max_keys: float = inf) -> None:
         self._parse = parse
         self._max_bytes = max_bytes
         self._max_keys = max_keys
         self._cached_bytes = 0
 
-    def __missing__(self, data: bytes) -> _T:
+    def __missing__(self, data: bytes) -> T:
         value = self._parse(data)
         if self._cached_bytes + len(data) > self._max_bytes or len(self) >= self._max_keys:
             self.clear()

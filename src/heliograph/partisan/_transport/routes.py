@@ -6,7 +6,7 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import anyio
 
@@ -26,7 +26,7 @@ _DEFAULT_ZLIB_LEVEL: Final = 6
 _MAX_MONOTONIC_DESTINATIONS: Final = 1_024
 """Once a full link has unsent messages for this many destinations, its senders wait as usual."""
 
-Retained: TypeAlias = tuple[str | None, bytes]
+type Retained = tuple[str | None, bytes]
 """A message retained until it is acknowledged: its destination name and `Framing.retained`."""
 
 

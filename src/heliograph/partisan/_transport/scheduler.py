@@ -6,7 +6,7 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeAlias
+from typing import Any
 
 import anyio
 from anyio.abc import TaskGroup
@@ -14,7 +14,7 @@ from anyio.abc import TaskGroup
 from heliograph.partisan._transport.loops import Loop
 from heliograph.partisan.errors import NodeClosedError
 
-_TaskFunction: TypeAlias = Callable[..., Coroutine[Any, Any, None]]
+type _TaskFunction = Callable[..., Coroutine[Any, Any, None]]
 
 
 class Scheduler:

@@ -5,14 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import Generic, TypeVar
 
 from heliograph.partisan._transport.loops import Loop, Timer
 
-K = TypeVar("K")
 
-
-class Timers(Generic[K]):
+class Timers[K]:
     """The pending timers, at most one per key. Iteration yields the keys, oldest first."""
 
     def __init__(self, loop: Loop) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph._util.hosts import explain_tls_error
 from heliograph._util.public_classes import set_module
@@ -22,7 +22,7 @@ _WARNING_INTERVAL_S: Final = 60.0
 _VALIDITY_PERIOD_ERRORS: Final = frozenset({9, 10})
 """OpenSSL's X509_V_ERR_CERT_NOT_YET_VALID and X509_V_ERR_CERT_HAS_EXPIRED."""
 
-_Fingerprint: TypeAlias = tuple[int, int, int]
+type _Fingerprint = tuple[int, int, int]
 """The modification time, size and inode of a file."""
 
 

@@ -6,7 +6,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal
 
 import anyio
 
@@ -21,7 +21,7 @@ from heliograph.partisan.discovery._sources import Found, Source
 if TYPE_CHECKING:
     from dns.resolver import Resolver
 
-Family: TypeAlias = Literal["any", "a", "aaaa"]
+type Family = Literal["any", "a", "aaaa"]
 
 _FAMILIES: Final = {"any": socket.AF_UNSPEC, "a": socket.AF_INET, "aaaa": socket.AF_INET6}
 _DNS_PORT: Final = 53

@@ -5,12 +5,12 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 from xml.sax.saxutils import escape
 
 lazy from heliograph.partisan.simulator._experiments import Result
 
-_Point: TypeAlias = tuple[float, float]
+type _Point = tuple[float, float]
 
 _WIDTH: Final = 640
 _HEIGHT: Final = 360

@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from random import Random
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 
 from heliograph.partisan import overlay as interface
 from heliograph.partisan._protocol.broadcast_handlers import BroadcastHandler
@@ -61,9 +61,9 @@ _MESSAGES_WITH_NODE_LIST: Final = frozenset(
 )
 """The messages whose sizes depend on how many nodes their `exchange` field names."""
 
-Detection: TypeAlias = Literal["send", "reset"]
+type Detection = Literal["send", "reset"]
 
-_Event: TypeAlias = tuple[Any, Any, Any]
+type _Event = tuple[Any, Any, Any]
 """An entry of the timing wheel, in one of three forms:
 
     (recipients, sender, message)   Deliver a message. The recipients and the sender are `Name`s.
@@ -71,7 +71,7 @@ _Event: TypeAlias = tuple[Any, Any, Any]
     (node, None, None)              A `Node`'s lazy tick, Plumtree's only timer, is due.
 """
 
-_SizeClass: TypeAlias = tuple[type, int]
+type _SizeClass = tuple[type, int]
 """An overlay message's type and the length of its node list, which determine its size."""
 
 

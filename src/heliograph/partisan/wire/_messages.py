@@ -26,8 +26,6 @@ from typing import (
     ClassVar,
     Final,
     NamedTuple,
-    TypeAlias,
-    TypeVar,
     cast,
     dataclass_transform,
 )
@@ -83,7 +81,7 @@ class Unknown(Message):
         return self.received
 
 
-Counts: TypeAlias = tuple[tuple[Atom, int], ...]
+type Counts = tuple[tuple[Atom, int], ...]
 """A vector clock, as pairs of node and counter."""
 
 
@@ -199,7 +197,6 @@ class _Shape(NamedTuple):
         return (self.tag, *[codec.write(getattr(source, name)) for name, codec in self.fields])
 
 
-_MessageT = TypeVar("_MessageT", bound=Message)
 _SHAPES: Final[dict[tuple[Where, str, int], type[Message]]] = {}
 """All message classes, by envelope, tag and tuple size."""
 
@@ -212,10 +209,10 @@ def shared[MessageT: Message](cls: type[MessageT]) -> type[MessageT]:
 
 
 @dataclass_transform(frozen_default=True)
-def message(where: Where, tag: str) -> Callable[[type[_MessageT]], type[_MessageT]]:
+def message[M: Message](where: Where, tag: str) -> Callable[[type[M]], type[M]]:
     """Register the decorated class as a message with the given envelope and tag."""
 
-    def declare(cls: type[_MessageT]) -> type[_MessageT]:
+    def declare(cls: type[M]) -> type[M]:
         message_class = shared(cls)
         declared = fields(cast("Any", message_class))  # `shared` has made it a dataclass
         codecs = [(field.name, _CODECS[annotation_of(field)]) for field in declared]

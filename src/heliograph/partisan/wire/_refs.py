@@ -15,13 +15,13 @@ from __future__ import annotations
 
 import re
 from functools import lru_cache
-from typing import Any, Final, Literal, NamedTuple, TypeAlias, cast
+from typing import Any, Final, Literal, NamedTuple, cast
 
 from heliograph._util.public_classes import set_module
 from heliograph.erlang._terms import Atom, ImproperList, Term, value
 
-RefKind: TypeAlias = Literal["pid", "ref", "name"]
-RefFormat: TypeAlias = Literal["improper_list", "tuple", "uri"]
+type RefKind = Literal["pid", "ref", "name"]
+type RefFormat = Literal["improper_list", "tuple", "uri"]
 
 _TAG: Final = Atom("partisan_remote_ref")
 _ALIAS: Final = Atom("alias")

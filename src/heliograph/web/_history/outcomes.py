@@ -19,12 +19,12 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph.web._history.request_fields import ENTRY_SPAN_KINDS, is_request
 from heliograph.web._panels.calls import METHOD_ATTRIBUTES
 
-_Span: TypeAlias = Mapping[str, Any]
+type _Span = Mapping[str, Any]
 
 CANCELLED: Final = "cancelled"
 """The status of a span that was interrupted, usually because the client disconnected."""

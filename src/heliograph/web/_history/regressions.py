@@ -7,7 +7,7 @@ import math
 import sqlite3
 from collections import Counter, defaultdict
 from collections.abc import Container, Iterator, Sequence
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from heliograph.web._history.deploys import (
     ALL_HOURS,
@@ -71,7 +71,7 @@ class _Route:
         return 0.0
 
 
-_Period: TypeAlias = dict[str, _Route]
+type _Period = dict[str, _Route]
 """The routes that were used during a deploy or a range of its hours, by name."""
 
 

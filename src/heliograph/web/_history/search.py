@@ -13,7 +13,7 @@ import sqlite3
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from heliograph.web._history.packing import searchable_text
 
@@ -27,7 +27,7 @@ SELECT data FROM spans WHERE trace = :id UNION ALL SELECT data FROM log WHERE tr
 # Unlike `\b`, this also matches between two punctuation marks.
 _NOT_WITHIN_WORD: Final = rb"(?!(?<=[a-z0-9])[a-z0-9])"
 
-_Term: TypeAlias = tuple[bytes, ...]
+type _Term = tuple[bytes, ...]
 """The lowercase forms in which a word of the query may be stored."""
 
 

@@ -26,7 +26,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
-from typing import Final, Literal, NamedTuple, TypeAlias
+from typing import Final, Literal, NamedTuple
 
 from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 from heliograph.web._panels.application_packages import application_packages
@@ -144,7 +144,7 @@ class _Separator:
     line: str
 
 
-_Block: TypeAlias = _Frame | _Fold | _Message | _Separator
+type _Block = _Frame | _Fold | _Message | _Separator
 
 
 @dataclass(slots=True)

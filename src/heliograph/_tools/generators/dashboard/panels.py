@@ -4,18 +4,17 @@
 from __future__ import annotations
 
 import re
-from types import MappingProxyType
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph._tools.generators import visible
 from heliograph.catalog._model import MetricSpec
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 GRID_COLUMNS: Final = 24
 """The width of Grafana's layout grid."""
 
-DATASOURCE: Final = MappingProxyType({"type": "prometheus", "uid": "${datasource}"})
+DATASOURCE: Final = frozendict({"type": "prometheus", "uid": "${datasource}"})
 WINDOW: Final = "$__rate_interval"
 WINDOW_S: Final = "($__rate_interval_ms / 1000)"
 # The default export interval. Grafana makes `$__rate_interval` at least four times a query's
@@ -23,7 +22,7 @@ WINDOW_S: Final = "($__rate_interval_ms / 1000)"
 MIN_INTERVAL: Final = "1m"
 
 # Grafana unit IDs by UCUM code, for raw values and for per-second rates.
-_UNITS: Final = MappingProxyType(
+_UNITS: Final = frozendict(
     {
         "ns": "ns",
         "us": "µs",
@@ -53,9 +52,7 @@ _UNITS: Final = MappingProxyType(
         "g": "massg",
     }
 )
-_RATE_UNITS: Final = MappingProxyType(
-    {"By": "binBps", "s": "percentunit", "J": "watt", "1": "short"}
-)
+_RATE_UNITS: Final = frozendict({"By": "binBps", "s": "percentunit", "J": "watt", "1": "short"})
 
 
 def escape_variables(text: str) -> str:

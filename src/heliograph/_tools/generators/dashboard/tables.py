@@ -5,7 +5,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from types import MappingProxyType
 from typing import Final, NamedTuple
 
 from heliograph._tools.generators.dashboard.checks import State, job_score
@@ -33,7 +32,7 @@ from heliograph.catalog._mapping.exported import otel_instrument
 from heliograph.catalog._mapping.prometheus_names import label_name
 
 _MAX_COLUMNS: Final = 7  # apart from the state and the service
-_SERVICE_COLUMN: Final = MappingProxyType({"custom.wrapText": True, "custom.width": 150})
+_SERVICE_COLUMN: Final = frozendict({"custom.wrapText": True, "custom.width": 150})
 _STATE_COLORS: Final = {
     State.CRITICAL: "dark-red",
     State.WARNING: "dark-orange",

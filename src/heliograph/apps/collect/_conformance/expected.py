@@ -10,8 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from types import MappingProxyType
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
 from heliograph._util.files.problems import Where
 from heliograph.apps.collect._conformance.span_name_patterns import SpanNamePattern
@@ -37,12 +36,12 @@ from heliograph.catalog._model import (
     SpanSpec,
 )
 
-SignalKind: TypeAlias = Literal["span", "metric", "event"]
+type SignalKind = Literal["span", "metric", "event"]
 
-Class: TypeAlias = type[object]
+type Class = type[object]
 """A Python class. The alias is needed because `type` is a field of `KnownAttribute`."""
 
-TYPES: Final[Mapping[str, frozenset[Class]]] = MappingProxyType(
+TYPES: Final[Mapping[str, frozenset[Class]]] = frozendict(
     {
         "string": frozenset({str}),
         "int": frozenset({int}),

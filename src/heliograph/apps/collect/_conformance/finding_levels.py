@@ -7,12 +7,11 @@ Rule IDs match those of OpenTelemetry Weaver's `registry live-check` where the m
 from __future__ import annotations
 
 from collections.abc import Mapping
-from types import MappingProxyType
-from typing import Final, Literal, TypeAlias
+from typing import Final, Literal
 
-Level: TypeAlias = Literal["error", "warning"]
+type Level = Literal["error", "warning"]
 
-RULES: Final[Mapping[str, tuple[Level, str]]] = MappingProxyType(
+RULES: Final[Mapping[str, tuple[Level, str]]] = frozendict(
     {
         "missing_span": ("error", "No catalog declares this span."),
         "missing_metric": ("error", "No catalog declares this metric."),

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from http import HTTPStatus
 from itertools import groupby
-from typing import Any, Final, Literal, TypeAlias
+from typing import Any, Final, Literal
 from xml.etree.ElementTree import Element, SubElement, indent, tostring
 
 from heliograph.apps.collect._conformance.expected import Expected, SignalKind
@@ -23,7 +23,7 @@ from heliograph.apps.collect._conformance.findings import (
 from heliograph.apps.collect._conformance.validator import Validator, declaration_location
 from heliograph.apps.collect._terminal_text import Line, sanitize_for_terminal
 
-Result: TypeAlias = Literal["passed", "failed", "nothing"]
+type Result = Literal["passed", "failed", "nothing"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

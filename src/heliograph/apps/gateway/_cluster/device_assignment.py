@@ -19,7 +19,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Mapping
 from functools import lru_cache
 from hashlib import blake2b
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from heliograph.modboss.codecs import Codec
 lazy from heliograph.apps.gateway._config.gateway_config import DeviceConfig, GatewayConfig
@@ -90,7 +90,7 @@ def _stable_repr(value: object) -> str:
     return type(value).__qualname__ if type(value).__repr__ is object.__repr__ else repr(value)
 
 
-File: TypeAlias = "dict[str, DeviceIdentity]"
+type File = "dict[str, DeviceIdentity]"
 """The identity of each device in one gateway's file, by device name."""
 
 

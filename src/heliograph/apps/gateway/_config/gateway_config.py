@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass, replace
 from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph._plain import digits
 from heliograph._util.files.problems import Where
@@ -22,7 +22,7 @@ from heliograph.catalog._handlers_file import Handlers
 from heliograph.modboss import Ignore, Schema, Transport
 from heliograph.store import DiskBuffer
 
-KeyPath: TypeAlias = tuple[str | int, ...]
+type KeyPath = tuple[str | int, ...]
 """The keys and list indexes that lead to a value in the file, such as `("otlp", "delay")`."""
 
 MAX_BITS: Final = 64

@@ -7,7 +7,7 @@ import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import lru_cache
-from typing import Any, Final, Literal, Self, TypeAlias
+from typing import Any, Final, Literal, Self
 
 from heliograph import modboss
 from heliograph._tools import plausibility
@@ -105,7 +105,7 @@ REJECTED_RETRY_NS = 600_000_000_000
 UNANSWERED_RETRY_NS = 3_600_000_000_000
 """How long until registers that got no response are read again. Each attempt costs a timeout."""
 
-DeviceState: TypeAlias = Literal["starting", "ok", "failing", "silent", "disabled"]
+type DeviceState = Literal["starting", "ok", "failing", "silent", "disabled"]
 
 
 @dataclass(frozen=True, slots=True)

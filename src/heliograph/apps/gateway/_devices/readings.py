@@ -5,11 +5,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Any, TypeAlias
+from typing import Any
 
 from heliograph.apps.gateway._fault_isolation import FaultIsolator
 
-Value: TypeAlias = "int | float | str | frozenset[str]"
+type Value = "int | float | str | frozenset[str]"
 """A number, a boolean, a string, or the names of the bits that are set."""
 
 

@@ -15,7 +15,7 @@ from collections import Counter
 from collections.abc import Collection
 from contextlib import suppress
 from pathlib import Path
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 from heliograph.apps.gateway._events import READINGS_DROPPED
 from heliograph.apps.gateway._mqtt.buffer_directory import (
@@ -39,7 +39,7 @@ _FILE_STEM: Final = re.compile(r"(\d+)(?:-(\d+)-([0-9a-f]{16})(-unsynced)?)?")
 """When a file was created: the time in nanoseconds and, after 0.6.0, the uptime in seconds, the
 boot ID and the clock's state, which reveal the file's age even if the clock has been set since."""
 
-Reading: TypeAlias = tuple[str, dict[str, Any]]
+type Reading = tuple[str, dict[str, Any]]
 """A device name and its state payload."""
 
 

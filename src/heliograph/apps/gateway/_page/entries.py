@@ -7,9 +7,9 @@ in time are milliseconds since the epoch, and durations are seconds.
 
 from __future__ import annotations
 
-from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
-Row: TypeAlias = dict[str, Any]
+type Row = dict[str, Any]
 """A flat entry of one of the lists that `traffic.py` validates, such as a client or a write."""
 
 

@@ -8,14 +8,14 @@ import time
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final, TypeAlias
+from typing import Any, Final
 
 import heliograph
 from heliograph.apps.gateway import _events as events
 from heliograph.apps.gateway._page.entries import Attempt, RequestStats, Row, to_ms
 lazy from heliograph.apps.gateway._devices.polls import Polls
 
-DeviceAddress: TypeAlias = tuple[object, object, object]
+type DeviceAddress = tuple[object, object, object]
 """A device's address: the host or serial port, the TCP port and the unit ID."""
 
 _WINDOW_S: Final = 60.0

@@ -9,7 +9,7 @@ import logging
 import os
 import re
 from collections.abc import Callable
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from heliograph._util.hosts import format_address, reachable, split_address
 from heliograph.apps._http.endpoint import Endpoint
@@ -20,8 +20,6 @@ from heliograph.web._panels import File, file_route, page_files
 from heliograph.web._routes import HEADERS, Response, Route, Routes, WebRequest
 lazy from heliograph.apps.gateway._config.gateway_config import PageSettings
 lazy from heliograph.apps.gateway._page.page_state import PageState
-
-_T = TypeVar("_T")
 
 _log: Final = logging.getLogger("heliograph.gateway")
 
@@ -119,9 +117,9 @@ def files() -> Routes:
 def _routes(page_state: PageState, audience: str) -> Routes:
     loop = asyncio.get_running_loop()
 
-    def run_in_loop(function: Callable[[], _T]) -> _T:
+    def run_in_loop[T](function: Callable[[], T]) -> T:
         # Requests are handled in threads, but the gateway's state belongs to its event loop.
-        async def call() -> _T:
+        async def call() -> T:
             return function()
 
         return asyncio.run_coroutine_threadsafe(call(), loop).result()

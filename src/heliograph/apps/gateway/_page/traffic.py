@@ -9,12 +9,12 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Iterable, Iterator
-from typing import Final, NamedTuple, TypeAlias
+from typing import Final, NamedTuple
 
 from heliograph.apps.gateway._page.entries import Row
 from heliograph.apps.gateway._page.event_stats import latest_writes
 
-Report: TypeAlias = dict[str, list[Row]]
+type Report = dict[str, list[Row]]
 """A gateway's lists by name, such as its clients and its problems."""
 
 STALE_AFTER_S: Final = 5.0

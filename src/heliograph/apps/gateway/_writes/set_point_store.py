@@ -19,7 +19,7 @@ from collections.abc import (
 )
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 
 from heliograph._util.files.reading_and_writing import parse_json, read_bytes, write_bytes
 from heliograph.apps.gateway._config.alarm_limits import to_finite_float
@@ -33,7 +33,7 @@ from heliograph.apps.gateway._writes.write_reports import report_abandonment
 from heliograph.apps.gateway._writes.write_state import Plan, SetPoint, predates_undated
 from heliograph.store._clock_correction import BOOT_ID, is_known_to_be_synchronized, uptime
 
-Key: TypeAlias = tuple[str, str]
+type Key = tuple[str, str]
 """A device name and a mapping name."""
 
 _SLOW_WRITE_S: Final = 1.0
