@@ -32,18 +32,18 @@ def built_wheel() -> Iterator[Path]:
         yield wheel
 
 
-def install_in_environment(wheel: Path, python: str) -> str:
-    """Install only the wheel and its `otel` extra for an interpreter, and return the new `python`.
+def install_in_environment(wheel: Path, python: str, extras: str = "otel", *packages: str) -> str:
+    """Install only the wheel, its extras and `packages`, and return the new environment's `python`.
 
     The environment is kept in `build`, so that later runs don't need the package index.
     """
-    key = zlib.crc32(os.fsencode(Path(python).resolve()))
+    key = zlib.crc32(os.fsencode(" ".join([str(Path(python).resolve()), extras, *packages])))
     environment = REPOSITORY / "build" / "wheel-environments" / f"{key:08x}"
     subprocess.run([python, "-m", "venv", "--without-pip", environment], check=True)
     new_python = str(environment / "bin" / "python")
     install = [*_PIP, "--python", new_python, "install", "-c", REPOSITORY / "constraints.txt"]
     subprocess.run([*install, "--force-reinstall", "--no-deps", wheel], check=True)
-    subprocess.run([*install, f"{wheel}[otel]"], check=True)
+    subprocess.run([*install, f"{wheel}[{extras}]", *packages], check=True)
     return new_python
 
 

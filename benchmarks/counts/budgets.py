@@ -19,9 +19,10 @@ _HEADER = f"""\
 # `make counts` fails if a result is above its budget. `make counts ARGS=--record` sets each budget
 # to the current result plus {HEADROOM:.0%}. Only commit a higher budget with its reason.
 #
-# [requests] has plain counts. The others are ratios to the OpenTelemetry SDK in the same run:
-#   [startup]   instructions, relative to those of the SDK's script that exports one span
-#   [memory]    anonymous resident memory, relative to that script's
+# [requests] has plain counts. The others are ratios to a baseline in the same run:
+#   [startup]   instructions, relative to the same program with the OpenTelemetry SDK,
+#               prometheus_client or pymodbus, or to pytest without heliograph's plugins
+#   [memory]    anonymous resident memory, relative to the SDK's script that exports one span
 #   the rest    instructions per call, relative to those of an SDK span with an ID
 """
 

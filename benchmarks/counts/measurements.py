@@ -24,6 +24,7 @@ from tempfile import TemporaryDirectory
 from benchmarks import startup
 from benchmarks.counts import operations
 from benchmarks.counts.callgrind import count_instructions
+from benchmarks.counts.programs import PROGRAMS, count_programs
 from benchmarks.gateway.load import DEVICES, MAPPINGS, counting_plant, write_files
 from benchmarks.harness import Effort
 from benchmarks.modboss.reading import open_clients, register_schema, scattered_rows
@@ -80,6 +81,7 @@ def measure(groups: Sequence[str]) -> list[Result]:
             results.append(_count_requests())
         if "startup" in groups:
             results += _count_startup(runner, python)
+            results += _count_programs(wheel)
         if "memory" in groups:
             results += _memory_results(runner, python, gateway_mib.result())
         if counted := [group for group in operations.GROUPS if group in groups]:
@@ -100,6 +102,12 @@ def _count_startup(runner: startup.Runner, python: str) -> Iterator[Result]:
         assert row.ours is not None
         assert row.theirs is not None
         yield Result("startup", row.case, row.ours, "M", row.theirs, row.threshold)
+
+
+def _count_programs(wheel: Path) -> Iterator[Result]:
+    counts = count_programs(wheel)
+    for name, ours, theirs, goal in PROGRAMS:
+        yield Result("startup", name, counts[ours], "M", counts[theirs], goal)
 
 
 def _count_requests() -> Result:

@@ -128,7 +128,7 @@ otel.configure("none", service_name="probe", metrics=[orders], signals=["metrics
 port = web.serve(0).port
 heliograph.execute("probe.ordered", {})
 """
-_PROMETHEUS_CLIENT_SERVICE = """
+PROMETHEUS_CLIENT_SERVICE = """
 import prometheus_client
 orders = prometheus_client.Counter("probe_orders", "Orders")
 server, _ = prometheus_client.start_http_server(0, "127.0.0.1")
@@ -136,7 +136,7 @@ port = server.server_port
 orders.inc()
 """
 # This uses a plain socket, because an HTTP client would add imports to the measurement.
-_FIRST_SCRAPE = r"""
+FIRST_SCRAPE = r"""
 import socket
 with socket.socket() as connection:
     connection.connect(("127.0.0.1", port))
@@ -217,7 +217,7 @@ class Runner:
             raise RuntimeError(f"a script exited with status {done.returncode}\n{done.stderr}")
         self.completed.append(script)
         seconds = after.ru_utime + after.ru_stime - before.ru_utime - before.ru_stime
-        ready_ns, memory_kib, anonymous_kib = map(int, done.stdout.split())
+        ready_ns, memory_kib, anonymous_kib = map(int, done.stdout.splitlines()[-1].split())
         return Cost(ready_ns, seconds * 1e9, memory_kib / 1024, anonymous_kib / 1024)
 
     def count_instructions(self, script: Script) -> float:
@@ -310,9 +310,9 @@ def metrics_service_rows(python: str, effort: Effort) -> Iterator[Row]:
         packages.mkdir()
         (packages / "prometheus_client").symlink_to(str(files("prometheus_client")))
         scripts = {
-            "ours": Script(python, _METRICS_SERVICE + _FIRST_SCRAPE),
+            "ours": Script(python, _METRICS_SERVICE + FIRST_SCRAPE),
             "theirs": Script(
-                python, _PROMETHEUS_CLIENT_SERVICE + _FIRST_SCRAPE, {"PYTHONPATH": str(packages)}
+                python, PROMETHEUS_CLIENT_SERVICE + FIRST_SCRAPE, {"PYTHONPATH": str(packages)}
             ),
         }
         costs = _run_rounds(Runner("none", Path(directory)), scripts, effort)
