@@ -94,13 +94,42 @@ def test_table_in_another_section_of_the_readme_is_not_replaced():
         page.updated_readme({}, "## Performance\n\n## Pages\n\n| a |\n")
 
 
-def test_summary_does_not_count_a_missing_baseline_as_met():
-    text = page.short_page({"core": part(LOSS, Row("request", 1, "NATS", None, None, 0.5))})
+def summary_of(*rows: Row) -> str:
+    return page.short_page({"core": part(*rows)}).partition("## Results")[0]
 
-    assert "0 met, 1 missed, and 1 that couldn't" in text
-    assert "Goals: 0 of 1" in text
-    assert f"Missed claim: {LOSS.case}" in text
-    assert "Not measured: NATS" in text
+
+@pytest.mark.parametrize(
+    ("ratio", "quartiles", "verdict"),
+    [
+        (0.8, [0.7, 0.9], "is faster"),
+        (1.2, [1.1, 1.3], "is slower"),
+        (0.97, [0.8, 1.2], "neither"),
+        (1.2, None, "is slower"),
+    ],
+)
+def test_summary_says_whether_heliograph_is_faster(ratio, quartiles, verdict):
+    text = summary_of(replace(LOSS, ratio=ratio, middle=quartiles))
+
+    assert [word for word in ("is faster", "is slower", "neither") if word in text] == [verdict]
+    assert f"takes {ratio}" in text
+
+
+def test_rows_of_one_sentence_give_a_range_and_must_agree():
+    baseline = "prometheus_client, labels()"
+    counter = Row("increment a counter", 120, baseline, 100, 1.2, None, middle=[1.1, 1.3])
+    gauge = Row("set a gauge", 75, baseline, 100, 0.75, None, middle=[0.7, 0.8])
+
+    text = summary_of(counter, gauge)
+
+    assert "0.75 to 1.2 times" in text
+    assert "neither" in text
+
+
+def test_missing_baseline_is_named_and_has_no_sentence():
+    row = replace(LOSS, theirs=None, ratio=None, middle=None)
+
+    assert "blinker" not in summary_of(row)
+    assert "Not measured: blinker" in page.short_page({"core": part(row)})
 
 
 @pytest.mark.parametrize(("others", "is_noisy"), [(None, False), (0.05, False), (0.06, True)])
