@@ -45,7 +45,7 @@ def test_every_example_starts_with_its_file_name() -> None:
 def test_every_example_passes_and_conforms(project: pytest.Pytester) -> None:
     result = project.runpytest("--telemetry-strict")
 
-    result.assert_outcomes(passed=6)
+    result.assert_outcomes(passed=7)
 
 
 @pytest.mark.medium

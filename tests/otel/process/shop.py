@@ -22,7 +22,7 @@ otel.configure(
     catalogs=CATALOG,
     delay=600,
     metric_interval=600,
-    exit_timeout=120,
+    exit_timeout=float(os.environ.get("EXIT_TIMEOUT", "120")),
 )
 
 

@@ -21,7 +21,7 @@ from tests.otel.process.servers import (
     shop_variables,
 )
 from tests.support.exporting import PROCESS_TIMEOUT_S, run_script
-from tests.support.scripted_collector import ScriptedCollector
+from tests.support.scripted_collector import Response, ScriptedCollector, serve_otlp_http
 
 pytestmark = pytest.mark.slow
 
@@ -99,6 +99,37 @@ def test_celery_delivers_each_task(
         receiver.wait_until(lambda: min(count_received(receiver)) >= REQUEST_COUNT)
 
     assert count_received(receiver) == (REQUEST_COUNT, REQUEST_COUNT, REQUEST_COUNT)
+
+
+class UnavailableCollector(ScriptedCollector):
+    """Responds with 503 until `is_available` is set."""
+
+    is_available = False
+
+    def choose_response(self, signal: str, request: object) -> Response:
+        return Response(200 if self.is_available else 503)
+
+
+def test_disk_buffer_keeps_the_data_of_celery_workers_that_exit_in_an_outage(
+    tmp_path: Path,
+) -> None:
+    (tmp_path / "broker").mkdir()
+    broker = str(tmp_path / "broker")
+    disk_buffer = {"HELIOGRAPH_DISK_BUFFER": str(tmp_path / "spool")}
+    command = ["celery", "-A", "shop", "worker", "-c1", "-linfo", "--max-tasks-per-child=1"]
+    receiver = UnavailableCollector()
+    with serve_otlp_http(receiver=receiver):
+        order = "import shop\nfor n in range(3): shop.order.delay(str(n))"
+        run_script(order, cwd=tmp_path, BROKER=broker, **shop_variables(receiver))
+        with running_shop(
+            command, receiver, tmp_path, BROKER=broker, EXIT_TIMEOUT="1", **disk_buffer
+        ) as worker:
+            worker.wait_for_output("succeeded in", 3)
+            worker.stop()
+
+        receiver.is_available = True
+        run_script("import shop", cwd=tmp_path, **shop_variables(receiver), **disk_buffer)
+        receiver.wait_until(lambda: count_received(receiver).spans == 3)
 
 
 @pytest.mark.parametrize(
