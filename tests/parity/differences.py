@@ -16,7 +16,7 @@ class Difference(Enum):
     """How a path differs from one process that exports a catalog's metrics over OTLP.
 
     Attributes:
-        page: The section of the manual that documents it.
+        page: The section of the manual that documents it, or None if users needn't act on it.
         traits: It occurs wherever a path and its output have all of these traits.
         unless: It doesn't occur with any of these traits.
     """
@@ -64,7 +64,7 @@ class Difference(Enum):
     )
     ODD_VALUES_UNSPECIFIED = (
         "Mistyped, non-finite and very long values are treated differently, so the path gets none",
-        "catalogs/libraries.md#limits",
+        None,
         "otlp sdk standalone",
     )
     UNTYPED_TAGS = (
@@ -79,13 +79,13 @@ class Difference(Enum):
     )
     SKIPPED_VALUE_STARTS_SUM = (
         "A sum starts at zero if it skips an event that a metric with the same tags records",
-        "opentelemetry/multiprocess.md#limits",
+        None,
         "shared",
         "sdk",
     )
     EMPTY_DISTRIBUTIONS = (
         "A distribution that skips such an event is pushed as an empty series",
-        "opentelemetry/multiprocess.md#limits",
+        None,
         "shared otlp",
         "sdk",
     )
@@ -95,7 +95,7 @@ class Difference(Enum):
         "workers",
     )
 
-    def __init__(self, _summary: str, page: str, traits: str, unless: str = "") -> None:
+    def __init__(self, _summary: str, page: str | None, traits: str, unless: str = "") -> None:
         self.page = page
         self.traits = frozenset(traits.split())
         self.unless = frozenset(unless.split())

@@ -115,7 +115,8 @@ def test_listed_difference_occurs_on_each_of_its_paths(difference):
         without_it = expected_facts(output, differences - {difference})
         has_effect = expected_facts(output, differences) != without_it
         assert has_effect, f"no effect on {output} with {sorted(item.name for item in differences)}"
-    assert (REPOSITORY / "docs" / difference.page.partition("#")[0]).is_file()
+    if difference.page is not None:
+        assert (REPOSITORY / "docs" / difference.page.partition("#")[0]).is_file()
 
 
 @pytest.mark.medium
