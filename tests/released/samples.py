@@ -144,9 +144,8 @@ from heliograph.apps.gateway._mqtt.missed_hours import MissedHours
 async def record_hours(self):
     while not self._totals():
         await asyncio.sleep(0.05)
-    record_hour = getattr(self, "record_hour", None) or self.note  # its name in 0.1.0
     for hour in {RECORDED_HOURS}:
-        record_hour(hour)
+        self.record_hour(hour)
 
 MissedHours.run = record_hours
 """

@@ -19,7 +19,7 @@ from heliograph.apps.gateway._cluster.device_assignment import owner
 from heliograph.partisan import CausalConfig
 from heliograph.partisan._protocol import stream_indexes
 from tests.apps.gateway.fleet import GATEWAY_NAMES, Fleet
-from tests.released.releases import RECORDS_DIR, ROOT, Release
+from tests.released.releases import ROOT, find_latest_release
 from tests.support.cluster import FAST_TIMERS, make_node
 from tests.support.ports import free_port
 from tests.support.processes import clean_environment, run_process
@@ -71,10 +71,10 @@ asyncio.run(main())
 """
 
 
-@pytest.fixture(scope="module", params=["0.11.0"])
-def old_source(request, tmp_path_factory):
-    """Extract the source of a release from the repository's history."""
-    commit = Release(RECORDS_DIR / request.param).commit
+@pytest.fixture(scope="module")
+def old_source(tmp_path_factory):
+    """Extract the source of the latest release from the repository's history."""
+    commit = find_latest_release().commit
     command = ["git", "archive", "--format=zip", commit, "src"]
     archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if archive.returncode:

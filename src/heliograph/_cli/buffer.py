@@ -4,7 +4,6 @@
 from __future__ import annotations
 
 import csv
-import io
 import sys
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -283,11 +282,8 @@ def _column_names(fixed: Sequence[str], attributes: Iterable[str]) -> list[str]:
 
 
 def _write_rows(lines: Iterable[Sequence[object]]) -> None:
-    for cells in lines:
-        # Older Python versions only quote a carriage return if it is part of the line terminator.
-        line = io.StringIO()
-        csv.writer(line, lineterminator="\r\n").writerow(map(_escape_formula, cells))
-        sys.stdout.write(line.getvalue().removesuffix("\r\n") + "\n")
+    writer = csv.writer(sys.stdout, lineterminator="\n")
+    writer.writerows(map(_escape_formula, cells) for cells in lines)
 
 
 def _escape_formula(cell: object) -> object:

@@ -2,7 +2,7 @@
 """Pickles a handle together with its catalog, whose module the receiver may never import.
 
 The pickle calls `heliograph.declare` and then looks up the handle. It refers to nothing in this
-module, so that a receiver with heliograph 0.5.0 can load it. Equal catalogs give equal pickles,
+module, so that other releases of heliograph can load it. Equal catalogs give equal pickles,
 because schedulers and caches identify a task by its bytes.
 """
 

@@ -83,6 +83,7 @@ def fake_gateway(
     port = free_port()
     sections["health"] = f"127.0.0.1:{port}"
     loaded = describe_loaded(load(write_config(directory, **sections)))
-    body = json.dumps({"devices": {}, "failures": [], "loaded": loaded, **status})
+    empty = {key: {} for key in ("devices", "differences", "disk_buffer", "export", "members")}
+    body = json.dumps({**empty, "failures": [], "loaded": loaded, **status})
     with http_server(body.encode(), port=port):
         yield sections

@@ -15,7 +15,6 @@ from tests.apps.doctor.support import (
     boiler_at,
     diagnose,
     fake_gateway,
-    http_server,
     write_config,
 )
 from tests.support.cli import RunCli, run_cli, run_cli_json, workdir
@@ -103,12 +102,3 @@ def test_every_failure_of_a_running_gateway_is_reported(
 
     text = "the running gateway reports: broken"
     assert findings[-1] == Finding(topic, "subject", "failed", text, "repair it")
-
-
-def test_failures_of_a_gateway_from_an_earlier_release_are_unchecked(tmp_path: Path) -> None:
-    port = free_port()
-    with http_server(b'{"devices": {}, "troubles": []}', port=port):
-        [finding] = diagnose(tmp_path, "gateway", health=f"127.0.0.1:{port}")
-
-    assert not finding.checked
-    assert finding.fix == "restart the gateway"

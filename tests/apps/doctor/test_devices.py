@@ -249,16 +249,6 @@ class TestRunningGateway:
         assert (finding.status, finding.checked) == ("absent", False)
         assert not boiler.requests
 
-    def test_gateway_of_an_older_release_verifies_no_device(
-        self, tmp_path: Path, boiler, boiler_url
-    ) -> None:
-        status = {**READING, "loaded": {}}
-        with fake_gateway(tmp_path, status, devices=boiler_at(boiler_url)) as sections:
-            (finding,) = diagnose(tmp_path, "device", **sections)
-
-        assert (finding.status, finding.checked) == ("absent", False)
-        assert not boiler.requests
-
     @pytest.mark.parametrize(
         ("report", "differences", "expected"),
         [

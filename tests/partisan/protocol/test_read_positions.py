@@ -132,7 +132,7 @@ def test_latest_of_the_returned_positions_applies():
     assert list(positions) == [(CHAT, position(5)), (CHAT, newer_default)]
 
 
-def test_default_without_a_count_stands_for_one_subscription():
+def test_default_with_a_count_of_zero_resumes_one_subscription():
     positions = ReadPositions()
     positions.add(CHAT, DEFAULT)
 

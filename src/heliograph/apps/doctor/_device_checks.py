@@ -54,12 +54,8 @@ async def check_devices(
     findings: dict[str, Finding] = {}
 
     async def check_line(place: str, line: list[DeviceConfig]) -> None:
-        # An older gateway doesn't report its addresses, so a matching name has to suffice.
-        may_be_in_use = not status.fingerprints and any(
-            device.name in status.devices for device in line
-        )
         for device in line:
-            if place in places_in_use or may_be_in_use:
+            if place in places_in_use:
                 findings[device.name] = _check_through_gateway(device, status)
             else:
                 async with limiter:
@@ -76,8 +72,9 @@ def _subject(device: DeviceConfig) -> str:
 def _check_through_gateway(device: DeviceConfig, status: GatewayStatus) -> Finding:
     """Return the finding for a device at an address that the running gateway uses."""
     subject = _subject(device)
-    has_same_settings = status.fingerprints.get(device.name) == fingerprint(device)
-    if device.name not in status.devices or (status.fingerprints and not has_same_settings):
+    if device.name not in status.devices or status.fingerprints.get(device.name) != fingerprint(
+        device
+    ):
         text = "not checked, because the running gateway uses this address with other settings"
         return unchecked("device", subject, text, _RELOAD_FIX)
 
@@ -103,9 +100,6 @@ def _check_through_gateway(device: DeviceConfig, status: GatewayStatus) -> Findi
     if report["state"] != "ok":  # it is starting, or in its silent hours
         text = f"not checked, because {gateway} has no response from it yet"
         return unchecked("device", subject, text, _RETRY_FIX)
-    if not has_same_settings:
-        text = f"{gateway} reads a device of this name, but is too old to report its settings"
-        return unchecked("device", subject, text, "restart or stop the gateway")
     text = f"{gateway} is running and reads it"
     if missing := report.get("missing"):
         name = next(iter(missing))

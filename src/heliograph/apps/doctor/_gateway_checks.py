@@ -54,9 +54,6 @@ def check_gateway(config: GatewayConfig, file: str, timeout_s: float) -> Iterato
         *check_ports(config, status),
     ]
     yield from _merge_failures(findings, list(_running_failures(status)))
-    if status.is_outdated:
-        text = "the running gateway is from an earlier release, so its failures can't be read"
-        yield unchecked("gateway", file, text, "restart the gateway")
 
 
 def _check_settings(config: GatewayConfig, file: str) -> Iterator[Finding]:

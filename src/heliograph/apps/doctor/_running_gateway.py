@@ -33,11 +33,10 @@ class GatewayStatus:
 
     Attributes:
         running: Whether a gateway responded.
-        is_outdated: Whether it runs an earlier release, whose failures have other keys.
-        file: The path of the file that the gateway runs, or None if it doesn't report one.
+        file: The path of the file that the gateway runs.
         runs_same_file: Whether that is the file under examination.
         listeners: The addresses that the gateway is configured to listen on, with their keys.
-        fingerprints: The settings with which it reads each device. Older releases report none.
+        fingerprints: The settings with which it reads each device.
         devices: The state of each device.
         differences: The devices that each peer configures differently.
         members: The state of each member of the cluster.
@@ -48,7 +47,6 @@ class GatewayStatus:
     """
 
     running: bool = False
-    is_outdated: bool = False
     file: str | None = None
     runs_same_file: bool = False
     listeners: Sequence[str] = ()
@@ -78,22 +76,21 @@ def fetch_status(config: GatewayConfig, timeout_s: float) -> GatewayStatus:
 
 
 def _parse_status(document: Mapping[str, Any], config: GatewayConfig) -> GatewayStatus:
-    loaded = document.get("loaded", {})
+    loaded = document["loaded"]
     return GatewayStatus(
         running=True,
-        is_outdated="failures" not in document,
-        file=loaded.get("file"),
-        runs_same_file=loaded.get("file") == os.path.realpath(config.path),
-        listeners=loaded.get("listeners", ()),
-        fingerprints=loaded.get("devices", {}),
+        file=loaded["file"],
+        runs_same_file=loaded["file"] == os.path.realpath(config.path),
+        listeners=loaded["listeners"],
+        fingerprints=loaded["devices"],
         devices={name: dict(state) for name, state in document["devices"].items()},
-        differences=document.get("differences", {}),
-        members=document.get("members", {}),
+        differences=document["differences"],
+        members=document["members"],
         nodes=document.get("nodes", {}),
         failures=[
             ComponentFailure(entry["part"], entry["about"], entry["failure"])
-            for entry in document.get("failures", ())
+            for entry in document["failures"]
         ],
-        exports=document.get("export", {}),
-        disk_buffer=document.get("disk_buffer", {}),
+        exports=document["export"],
+        disk_buffer=document["disk_buffer"],
     )

@@ -27,7 +27,7 @@ from heliograph._util.forks.locks import hold_during_fork
 FORMAT_VERSION: Final = 1
 """The version of the file format. Increment it whenever the files' contents change."""
 STREAM_FILE: Final = "stream.json"
-"""The record of `ExportStream`. Workers of 0.10.0 and earlier neither create nor read it."""
+"""The record of `ExportStream`. Directories of 0.10.0 and earlier lack it."""
 UNSENT_FILE: Final = "stream.unsent"
 """An empty file that exists from each collection of the stream until its delivery."""
 ZEROS_FILE: Final = "stream.zeros"

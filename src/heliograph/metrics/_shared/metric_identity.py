@@ -10,8 +10,7 @@ from typing import Any, Final
 from heliograph.metrics._definitions import Definition, Scope
 
 _STORED_LIVE_LAST: Final = ("max", ["live_last"])
-"""The `workers` and `buckets` fields that stand for `live_last`. Workers of earlier releases fail
-on an unknown `workers` value, but they ignore the buckets of a last value."""
+"""The `workers` and `buckets` fields that stand for `live_last` in a directory's files."""
 
 
 def identity_of(definition: Definition) -> list[Any]:

@@ -37,8 +37,7 @@ from heliograph.metrics._shared.metric_identity import definition_of
 lazy from heliograph.metrics._aggregators import Aggregator, Cells
 
 HEADER: Final = (0.0, inf, -inf, nan)
-"""The first cells of each slot. Workers of earlier versions read these neutral values for a series
-that the slot lacks."""
+"""The first cells of each slot. No series uses them, because workers of 0.12.0 overwrite them."""
 _FIRST_CHUNK_CELLS: Final = 8192
 """The size of a file's first chunk, which is 64 KiB. Each further chunk is twice as large."""
 

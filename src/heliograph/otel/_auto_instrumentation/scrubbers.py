@@ -57,13 +57,6 @@ class ProcessScrubbers(NamedTuple):
     queued_below: float = 0
 
 
-_UNLISTED: Final = Scrubber("", "unlisted")
-_UNKNOWN: Final = ProcessScrubbers(
-    {signal: Counter([_UNLISTED]) for signal in _PROCESSED_SIGNALS}, {}, {}
-)
-"""Stands in for a parent that was started before an upgrade, and doesn't list its scrubbers."""
-
-
 class _Scrubbers:
     """This process's processors, and the scrubbers that it must match.
 
@@ -103,10 +96,10 @@ class _Scrubbers:
         self._is_configured = True
         self.required = ()
 
-    def inherit(self, required: Sequence[ProcessScrubbers] | None) -> None:
+    def inherit(self, required: Sequence[ProcessScrubbers]) -> None:
         """Require the ancestors' scrubbers, unless the main module has called `configure`."""
         if not self._is_configured:
-            self.required = [_UNKNOWN] if required is None else required
+            self.required = required
             self.may_withhold |= bool(self.required)
             self._matched.clear()
 
@@ -146,12 +139,7 @@ class _Scrubbers:
             return False
         needed = _union(ancestor.processors[signal] for ancestor in self.required)
         missing = needed - self._processors(signal)
-        if _UNLISTED in missing:
-            warn_once(
-                f"This worker withholds {signal}, because its parent runs an older heliograph, "
-                "which doesn't list its scrubbers. To export them, restart the parent"
-            )
-        elif missing:
+        if missing:
             _warn_of_missing(signal, "processor", missing)
         else:
             self._matched.add(signal)  # processors can't be removed

@@ -49,8 +49,8 @@ class ScrubberExchange(Protocol):
     def for_child(self) -> list[Any]:
         """Return what a child has to match."""
 
-    def inherit(self, required: list[Any] | None) -> None:
-        """Take the result of the parent's `for_child`, or None if the parent is too old for one."""
+    def inherit(self, required: list[Any]) -> None:
+        """Take the result of the parent's `for_child`."""
 
 
 _scrubbers: ScrubberExchange
@@ -79,8 +79,8 @@ class _InheritedSettings:
         popen = context.get_spawning_popen()
         if popen is not None:
             try:
-                call = _with_scrubbers(self._configure)
-                vars(call)["flags"] = self._share_flags()
+                call = partial(self._configure)  # a copy, whose attributes the child takes
+                vars(call).update(scrubbers=_scrubbers.for_child(), flags=self._share_flags())
                 pickled = _pack(call)
             except Exception as failure:  # noqa: BLE001 - an argument may be anything
                 _log.warning(
@@ -108,17 +108,6 @@ class _InheritedSettings:
                 for aggregate in attached():
                     aggregate.children.watch(self._flags[-1].buffer)
         return bytes(reduction.ForkingPickler.dumps(self._flags))
-
-
-def _with_scrubbers(configure: Callable[[], object]) -> Callable[[], object]:
-    """Return a copy of the call that has the scrubbers for a child as an attribute.
-
-    The child may run another version of heliograph. One that doesn't check scrubbers ignores an
-    empty list. It can't unpickle any other, so it does its work without exporting.
-    """
-    call = partial(configure)
-    vars(call)["scrubbers"] = _scrubbers.for_child()
-    return call
 
 
 def _pack(value: object) -> bytes:
@@ -181,9 +170,8 @@ def _configure_child(
         os.environ.update(variables)
     try:
         configure = _unpack(pickled)
-        _scrubbers.inherit(vars(configure).pop("scrubbers", None))
-        pickled_flags = vars(configure).pop("flags", None)
-        flags = reduction.ForkingPickler.loads(pickled_flags) if pickled_flags else []
+        _scrubbers.inherit(vars(configure).pop("scrubbers"))
+        flags = reduction.ForkingPickler.loads(vars(configure).pop("flags"))
         with ExitStack() as stack:
             with suppress(OSError):  # the directory was deleted, but the settings may not need it
                 stack.enter_context(chdir(directory))

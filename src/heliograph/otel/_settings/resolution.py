@@ -70,7 +70,6 @@ def resolve_common_options[Options: CommonOptions](options: Options) -> Options:
     return replace(
         options,
         catalogs=catalogs,
-        # An empty tuple can be passed to a spawned child that runs an earlier release.
         metrics=DefinedMetrics(options.metrics) if options.metrics else (),
         disabled_hooks=_disabled_hooks(options.disabled_hooks),
     )

@@ -15,9 +15,9 @@ epoch, 112 bits        0xB7, 8 bits | milliseconds, 48 bits | incarnation, 48 bi
 A custom overlay's state may have none of these fields. Its nodes append the actor to the tag in
 their handshake instead.
 
-The top two bits of the stream field tell the receiver that it may refuse a message, which the
-sender then retries, and whether it may withhold acknowledgments while an inbox is full. See
-`streams_by_peer`.
+The second-highest bit of the stream field marks a per-name stream, on which the receiver may
+withhold acknowledgments while an inbox is full; see `streams_by_peer`. The highest bit has no
+meaning, but nodes of 0.12.0 set it.
 
 A node uses a new stream index for each refusal, so it eventually reuses them; see `stream_indexes`.
 
@@ -49,8 +49,6 @@ _MESSAGE_MARK: Final = 0xB7 << (SEQUENCE_BITS + _STREAM_BITS + _INCARNATION_BITS
 _MARK_SHIFT: Final = SEQUENCE_BITS + _STREAM_BITS + _INCARNATION_BITS
 _EPOCH_MARK: Final = 0xB7
 _REJOIN_COUNT_BITS: Final = 8
-# Always set, because nodes of 0.11.0 check it.
-_REFUSABLE_FLAG: Final = 1 << (_STREAM_BITS - 1)
 _PER_NAME_FLAG: Final = 1 << (_STREAM_BITS - 2)
 MAX_STREAM_INDEX: Final = _PER_NAME_FLAG - 1
 
@@ -79,7 +77,8 @@ class Identity:
             index: The stream's index, from 1 to `MAX_STREAM_INDEX`.
             per_name: Whether this is a per-name stream.
         """
-        index |= _REFUSABLE_FLAG | (_PER_NAME_FLAG if per_name else 0)
+        if per_name:
+            index |= _PER_NAME_FLAG
         return _MESSAGE_MARK | ((self.incarnation << _STREAM_BITS | index) << SEQUENCE_BITS)
 
 

@@ -99,7 +99,8 @@ class ReadPositions:
     def count_subscriptions(self, topic: Atom) -> int:
         """Return how many of the node's subscriptions to a topic can be resumed."""
         default = self._defaults.get(topic)
-        return 0 if default is None else max(1, default.previous)  # 0.11.0 doesn't count them
+        # The count omits subscriptions with `replay=False`, but their positions are valid too.
+        return 0 if default is None else max(1, default.previous)
 
     def has_seen(self, topic: Atom, stamp: Stamp) -> bool:
         """Return whether the node has read or sent a message."""

@@ -6,7 +6,7 @@ until it gets a receipt. It never waits for one, because the inboxes' capacity i
 
 `{read, Number}` covers a stream up to its first unread message. The messages of a stream can go to
 several inboxes, so each range that was read behind an unread message gets a selective receipt,
-`{ack, {read, [{Node, First}, {Node, Last}]}}`. Nodes of 0.11.0 silently ignore that frame.
+`{ack, {read, [{Node, First}, {Node, Last}]}}`.
 
 The first receipt has the stream's base number, and precedes its first acknowledgment. It tells the
 sender to retain acknowledged messages.

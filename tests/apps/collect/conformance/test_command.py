@@ -30,7 +30,6 @@ def test_environment_directs_all_exporters_to_the_receiver() -> None:
         "OTEL_CONFIG_FILE": "otel.yaml",
         "OTEL_EXPERIMENTAL_CONFIG_FILE": "otel.yaml",
         "HELIOGRAPH_DISK_BUFFER": "/var/lib/shop",
-        "HELIOGRAPH_KEEP": "/var/lib/shop",
         "no_proxy": "shop.example",
     }
 

@@ -43,7 +43,6 @@ class RecordingPeers:
         self.peers = Peers(
             node,
             {},
-            digest=lambda: device,
             file=lambda: {device: DeviceIdentity("place", "content")},
             changed=self.changed.set,
             on_polls_reported=self.polls_reported.set,
@@ -155,7 +154,7 @@ async def test_messages_that_outlive_their_sender_do_not_make_it_live() -> None:
     a = RecordingPeers(one)
     messages = [
         {"kind": "polls", "devices": ["boiler"], "more": False, "last": True},
-        {"kind": "hello", "devices": "same", "answer": False},
+        {"kind": "hello", "answer": False, "stopping": False},
         {"kind": "alarm", **ALARM.message()},
     ]
     async with one, running(a), asyncio.timeout(WAIT_TIMEOUT_S):
@@ -187,7 +186,7 @@ async def test_messages_that_outlive_their_sender_do_not_make_it_live() -> None:
         b'{"from": "b@127.0.0.1", "kind": "alarm", "device": 1}',
         b'{"from": "b@127.0.0.1", "kind": "of a later version"}',
         b'{"from": "b@127.0.0.1", "kind": "file", "devices": [], "more": false}',
-        b'{"from": "c@127.0.0.1", "kind": "hello", "devices": "same", "answer": false}',
+        b'{"from": "c@127.0.0.1", "kind": "hello", "answer": false, "stopping": false}',
     ],
     ids=range(14),
 )
@@ -199,7 +198,7 @@ async def test_invalid_messages_are_dropped(sent: Any) -> None:
         await stranger.sync_join(one.name, one.listen_addrs[0])
         await stranger.send(one.name, INBOX, sent, ack=True)
         assert a.peers.living == set()
-        hello = {"kind": "hello", "devices": "same", "answer": False, "from": stranger.name}
+        hello = {"kind": "hello", "answer": False, "stopping": False, "from": stranger.name}
         await stranger.send(one.name, INBOX, json.dumps(hello).encode(), ack=True)
         await a.wait_for_peers(stranger.name)
         assert a.received_alarms.empty()

@@ -25,8 +25,7 @@ _REMOVED_SUFFIXES: Final = ("ENDPOINT", "HEADERS", "CERTIFICATE", "CLIENT_KEY", 
 # Earlier SDKs, such as Java's, read the second name.
 _CONFIG_FILE_VARIABLES: Final = ("OTEL_CONFIG_FILE", "OTEL_EXPERIMENTAL_CONFIG_FILE")
 # The buffer's backlog is meant for another collector, and would be deleted once it is delivered.
-# The command may have its own installation of heliograph, and up to 0.11.0 reads the second name.
-_DISK_BUFFER_VARIABLES: Final = ("HELIOGRAPH_DISK_BUFFER", "HELIOGRAPH_KEEP")
+_DISK_BUFFER_VARIABLE: Final = "HELIOGRAPH_DISK_BUFFER"
 _SIGNAL_NAMES: Final = ("TRACES", "METRICS", "LOGS")
 _PR_SET_CHILD_SUBREAPER: Final = 36  # from <linux/prctl.h>
 _KILL_TIMEOUT_S: Final = 10.0
@@ -60,7 +59,7 @@ def environment(base_env: Mapping[str, str], address: Address, *, grpc: bool) ->
         for name, value in base_env.items()
         if not (name.startswith(prefix) and name.endswith(_REMOVED_SUFFIXES))
         and name not in _CONFIG_FILE_VARIABLES
-        and name not in _DISK_BUFFER_VARIABLES
+        and name != _DISK_BUFFER_VARIABLE
     }
     host = reachable(address.host)
     variables[f"{prefix}ENDPOINT"] = f"http://{type(address)(host, address.port)}"

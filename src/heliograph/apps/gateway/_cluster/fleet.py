@@ -50,7 +50,6 @@ class Fleet:
         self.peers = Peers(
             self.node,
             self._cluster.seeds,
-            digest=lambda: self._config.digest,
             file=lambda: self._identities,
             changed=self.request_rebalance,
             on_polls_reported=self._rebalance_event.set,

@@ -60,7 +60,6 @@ lazy from heliograph.apps.gateway._writes.write_state import SetPoint
 INBOX: Final = "heliograph_gateway"
 """The inbox for messages between gateways."""
 
-_VERSION: Final = 1
 _SECOND_NS: Final = 1_000_000_000
 # These heartbeat settings detect a peer that lost power within four seconds. The defaults, which
 # match Erlang's Partisan, take more than a minute.
@@ -142,7 +141,6 @@ class Peers:
     Args:
         node: This gateway's node. The caller starts it.
         seeds: The addresses of the gateways to join, by name. Joining is retried indefinitely.
-        digest: Returns a digest of this gateway's device names, which gateways of 0.11.0 require.
         changed: Called when a gateway joins, leaves or reloads its file.
         on_polls_reported: Called when a gateway reports which devices it polls.
         on_difference: Called with the name of a gateway whose file differs; see `differences`.
@@ -180,7 +178,6 @@ class Peers:
         node: Node,
         seeds: Mapping[str, str],
         *,
-        digest: Callable[[], str],
         changed: Callable[[], object],
         on_polls_reported: Callable[[], object] = lambda: None,
         on_difference: Callable[[str], object],
@@ -219,7 +216,6 @@ class Peers:
         self.seed_errors = {}
         self._node = node
         self._seeds = {name: address for name, address in seeds.items() if name != node.name}
-        self._digest = digest
         self._changed = changed
         self._on_polls_reported = on_polls_reported
         self._on_difference = on_difference
@@ -445,16 +441,8 @@ class Peers:
             part = dict(devices[first : first + _MAX_NAMES_PER_MESSAGE])
             self._send(name, {"kind": "file", "devices": part, "more": first > 0})
         self._send_polls(name)
-        self._send(
-            name,
-            {
-                "kind": "hello",
-                "version": _VERSION,
-                "devices": self._digest(),
-                "answer": request_reply,
-                "stopping": self._node.name in self.stopping,
-            },
-        )
+        stopping = self._node.name in self.stopping
+        self._send(name, {"kind": "hello", "answer": request_reply, "stopping": stopping})
 
     def _send(self, name: str, message: dict[str, Any]) -> None:
         envelope = {"from": self._node.name, "monotonic": time.monotonic()}
@@ -486,7 +474,7 @@ class Peers:
             case "file":
                 self._on_file(source, message)
             case "hello":
-                if message.get("stopping"):
+                if message["stopping"]:
                     self.stopping.add(source)
                 else:
                     self.stopping.discard(source)
@@ -526,7 +514,7 @@ class Peers:
                 _log.debug("%s sends %r", source, message["kind"])
 
     def _find_send_time(self, source: str, message: dict[str, Any]) -> float | None:
-        """Return when a living gateway sent a message, which releases up to 0.12.0 omit."""
+        """Return when a living gateway sent a message, which gateways of 0.12.0 omit."""
         return to_finite_float(message.get("monotonic")) if source in self.living else None
 
     def _sample_clock(self, source: str, message: dict[str, Any]) -> None:

@@ -3,7 +3,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import os
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields, is_dataclass, replace
@@ -380,8 +379,3 @@ class GatewayConfig:
             if [self.disk_buffer.sync, new.disk_buffer.sync] == defaults:
                 keys = [key for key in keys if key != "disk_buffer.sync"]
         return list(dict.fromkeys(keys))
-
-    @property
-    def digest(self) -> str:
-        """A digest of the device names, which gateways send to their peers."""
-        return hashlib.blake2b("\0".join(sorted(self.devices)).encode(), digest_size=8).hexdigest()

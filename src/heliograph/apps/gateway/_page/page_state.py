@@ -341,7 +341,7 @@ class PageState:
         }
 
     def _gateways(self, reports: Mapping[str, Report]) -> list[Row]:
-        """List the gateways. One that is missing from `reports` is unresponsive or runs 0.1.0."""
+        """List the gateways. One that is missing from `reports` is unresponsive."""
         rows: list[Row] = []
         for name, devices in self._devices_by_gateway.items():
             row: Row = {"name": name, "state": "mute", "devices": len(devices)}
@@ -350,7 +350,7 @@ class PageState:
                 row["state"] = "here" if name == self._gateway_name else "running"
                 row["since"] = summary["since"]
                 row["clients"] = summary["clients"]
-                row["problems"] = summary.get("problems", 0)  # older versions don't send it
+                row["problems"] = summary["problems"]
             rows.append(row)
         for name, outage in self._outages.items():
             row = {
