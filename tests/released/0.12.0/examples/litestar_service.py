@@ -3,8 +3,8 @@
 
     uvicorn litestar_service:app
 
-Request /orders/1 and /orders/7, and then open /telemetry/. This example needs the `otel` extra,
-litestar, uvicorn and opentelemetry-instrumentation-asgi.
+Request /orders/1 and /orders/7, and then open /telemetry/ with the token that the service prints.
+This example needs the `otel` extra, litestar, uvicorn and opentelemetry-instrumentation-asgi.
 """
 
 from litestar import Litestar, Request, asgi, get

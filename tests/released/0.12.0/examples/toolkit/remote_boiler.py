@@ -5,6 +5,9 @@
 
 By default, it only exports the trace. To see everything, add the arguments `traces metrics logs`.
 The device is simulated. This example needs the `cli`, `cluster`, `modbus` and `otel` extras.
+
+A call can still run after it has timed out. Before you control real equipment this way, see
+"Rejecting stale commands" in docs/clustering/messaging.md.
 """
 
 import asyncio

@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Export what is read from a Modbus device: `python modbus_export.py [ENDPOINT]`.
+"""Export the telemetry of Modbus reads and writes.
 
-Without a collector, run `heliograph collect` in another terminal first. The device is a virtual one
-that is busy at first, so that the trace shows a second attempt.
+    heliograph collect -- python modbus_export.py     # shows it
+    python modbus_export.py http://localhost:4318     # sends it to your collector
+
+The device is simulated. It is busy at first, so that the trace shows a second attempt.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 
 
 class Boiler(Schema):
-    """What the manual says."""
+    """The device's register map."""
 
     flow_temp = input_register(1, "int16", scale="0.1", unit="Cel")
     pressure = input_register(2, "uint16", scale="0.01", unit="bar")

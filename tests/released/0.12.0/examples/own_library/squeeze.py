@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A library of yours: it compresses documents, and says so.
+"""An instrumented library that compresses documents and emits events.
 
-With its catalog, squeeze.yaml, this is all that it takes. It depends on the core alone, which needs
-nothing but Python; use_squeeze.py shows what those make of it who use it.
+squeeze.yaml describes the events. The library needs only heliograph's core, which has no
+dependencies. use_squeeze.py is an application that uses it.
 """
 
 import zlib

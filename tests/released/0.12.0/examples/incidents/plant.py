@@ -27,7 +27,7 @@ STATION = "station@127.0.0.1"
 ARCHIVE = "archive@127.0.0.1"
 UNIT_IDS = (1, 2, 3)
 CHANNELS = [Channel("readings")]
-# With the default heartbeats, it takes over a minute to notice a frozen node.
+# With the default heartbeats, it takes about a minute to notice a frozen node.
 PROTOCOL = ProtocolConfig(
     idle_timeout=timedelta(seconds=2), ping_timeout=timedelta(seconds=2), ping_attempts=3
 )

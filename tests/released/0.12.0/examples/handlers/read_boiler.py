@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Handlers from configuration: who listens, and what becomes of it, is said by handlers.yaml.
+"""Attach handlers from a file: handlers.yaml maps events to functions.
 
-This program only reads a device, a virtual one that is busy at first, and knows nothing of
-handlers. Whoever operates it adds, changes and removes them without touching it.
+This example only reads a simulated device, which is busy at first. Edit handlers.yaml to change the
+handlers without touching the code. Requires the `catalog` and `modbus` extras.
 
-    pip install "heliograph[catalog,modbus]"
     python read_boiler.py                 # writes journal.jsonl in the working directory
 """
 
@@ -19,7 +18,7 @@ from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
 
 
 class Boiler(Schema):
-    """What the manual says."""
+    """The device's register map."""
 
     flow_temp = input_register(1, "int16", scale="0.1", unit="Cel")
     pressure = input_register(2, "uint16", scale="0.01", unit="bar")

@@ -5,7 +5,7 @@
 
 The nodes export to OTEL_EXPORTER_OTLP_ENDPOINT, or to a local collector, and serve `/metrics`.
 This example needs Linux or macOS, and the `cluster`, `modbus` and `otel` extras.
-docs/start/incidents.md shows how to find the cause of each incident.
+examples/incidents/README.md shows how to find the cause of each incident.
 """
 
 import argparse
