@@ -15,6 +15,8 @@ from datetime import timedelta
 
 import pytest
 
+from heliograph.apps.doctor._running_gateway import fetch_status
+from heliograph.apps.gateway import load
 from heliograph.apps.gateway._cluster.device_assignment import owner
 from heliograph.partisan import CausalConfig
 from heliograph.partisan._protocol import stream_indexes
@@ -75,7 +77,7 @@ asyncio.run(main())
 def old_source(tmp_path_factory):
     """Extract the source of the latest release from the repository's history."""
     commit = find_latest_release().commit
-    command = ["git", "archive", "--format=zip", commit, "src"]
+    command = ["git", "archive", "--format=zip", commit, "src", "catalogs"]
     archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"this checkout doesn't have commit {commit}")
@@ -264,3 +266,32 @@ def test_gateways_share_devices_and_alarms_and_fail_over(old_source, tmp_path, o
             fleet.wait_until_shared(survivor)
             fleet.start_gateway(victim, **variables[victim])
             wait_until(lambda: fleet.assignment() == expected, describe=fleet.assignment)
+
+
+def test_gateways_are_upgraded_one_at_a_time(old_source, tmp_path):
+    def wait_until_balanced():
+        wait_until(lambda: fleet.assignment() == expected, describe=fleet.assignment)
+        for name in GATEWAY_NAMES:
+            status = fetch_status(load(fleet.write_config(name)), WAIT_TIMEOUT_S)
+            assert status.runs_same_file
+            assert not status.differences
+
+    def stop(name):
+        gateway = fleet.gateways[name]
+        assert gateway.stop() == 0
+        assert "invalid message" not in f"{gateway.stderr} {gateway.lines}"
+
+    with Fleet(tmp_path) as fleet:
+        expected = {device: {owner(device, GATEWAY_NAMES)} for device in fleet.devices}
+        for name in GATEWAY_NAMES:
+            fleet.start_gateway(name, PYTHONPATH=str(old_source))
+        wait_until_balanced()
+
+        for name in GATEWAY_NAMES:
+            stop(name)
+            fleet.wait_until_shared(*(other for other in GATEWAY_NAMES if other != name))
+            fleet.start_gateway(name)
+            wait_until_balanced()
+
+        for name in GATEWAY_NAMES:
+            stop(name)

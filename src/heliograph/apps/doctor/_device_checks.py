@@ -72,9 +72,8 @@ def _subject(device: DeviceConfig) -> str:
 def _check_through_gateway(device: DeviceConfig, status: GatewayStatus) -> Finding:
     """Return the finding for a device at an address that the running gateway uses."""
     subject = _subject(device)
-    if device.name not in status.devices or status.fingerprints.get(device.name) != fingerprint(
-        device
-    ):
+    has_same_settings = status.fingerprints.get(device.name) == fingerprint(device)
+    if device.name not in status.devices or not has_same_settings:
         text = "not checked, because the running gateway uses this address with other settings"
         return unchecked("device", subject, text, _RELOAD_FIX)
 
