@@ -29,17 +29,14 @@ from __future__ import annotations
 
 import datetime
 import decimal
-import enum
 import ipaddress
 import json
 import math
 import numbers
 import pathlib
-import struct
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from contextlib import suppress
 from itertools import islice
 from string.templatelib import Template
 from traceback import FrameSummary, StackSummary
@@ -47,20 +44,17 @@ from typing import Any, Final
 
 from heliograph import Error, Ok
 from heliograph._util.class_names import qualified_name
+from heliograph._util.scalars import number_of, unwrapped
 
 __all__ = [
     "NARROW",
     "WIDE",
     "Limits",
     "Plain",
-    "digits",
-    "number_of",
     "pairs",
     "plain",
     "rendered",
-    "single",
     "text_of",
-    "unwrapped",
 ]
 
 type Plain = "bool | int | float | str | list[Plain] | dict[str, Plain] | None"
@@ -168,40 +162,9 @@ def pairs(
         return {_ELLIPSIS: _placeholder(mapping)}
 
 
-def unwrapped(value: Any) -> Any:
-    """Unwrap an enum member or NumPy scalar to its Python value. Return other values unchanged.
-
-    NumPy datetimes and timedeltas become strings, because their numeric value depends on the unit.
-    """
-    while isinstance(value, enum.Enum):
-        value = value.value
-    if type(value).__module__ == "numpy" and getattr(value, "ndim", None) == 0:
-        if value.dtype.kind in "mM":
-            return str(value)
-        # item() would return a longdouble unchanged.
-        return float(value) if value.dtype.kind == "f" else value.item()
-    return value
-
-
 def text_of(value: object) -> str | None:
     """Return the `str` of a date, decimal, path, UUID or IP address, and None for other types."""
     return str(value) if isinstance(value, STRINGIFIED_TYPES) else None
-
-
-def number_of(value: object) -> int | float | None:
-    """Convert a real number to the nearest `int` or `float`, and return None for other values.
-
-    Booleans don't count as numbers. A `Decimal` without a fractional part becomes an `int`.
-    """
-    if isinstance(value, bool):
-        return None
-    if isinstance(value, numbers.Integral):
-        return int(value)
-    if isinstance(value, decimal.Decimal):
-        # Limit the exponent, because converting a value like 1e999999999 would exhaust memory.
-        whole = value.is_finite() and value.adjusted() < 20 and value == value.to_integral_value()
-        return int(value) if whole else float(value)
-    return float(value) if isinstance(value, numbers.Real) else None
 
 
 def rendered(value: Plain) -> str:
@@ -214,26 +177,6 @@ def rendered(value: Plain) -> str:
         return value
     text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
     return text if text.isprintable() else "".join([_escape(character) for character in text])
-
-
-def single(value: float) -> float:
-    """Return the shortest decimal that rounds to the same float32: 234.7 for 234.6999969482422."""
-    with suppress(OverflowError):  # out of range for a float32
-        for places in (6, 7, 8):
-            short = float(f"{value:.{places}g}")
-            if struct.pack("f", short) == struct.pack("f", value):
-                return short
-    return value
-
-
-def digits(value: float) -> str:
-    """Format a number without losing digits or showing float32 noise: 3000, 123457.2, 234.7."""
-    with suppress(OverflowError):
-        is_float32 = struct.unpack("f", struct.pack("f", value)) == (value,)
-        is_whole = str(value).removesuffix(".0").lstrip("-").isdigit()
-        if is_float32 and not is_whole:
-            value = single(value)
-    return str(value).removesuffix(".0")
 
 
 _NEEDS_QUOTES: Final = frozenset(" \"'=\\{}[],")

@@ -9,7 +9,7 @@ import pytest
 
 from heliograph import Error
 from heliograph.catalog import Catalog, load_text
-from heliograph.catalog._mapping.exported import error_type
+from heliograph.catalog._mapping.outcome import error_type
 from heliograph.testing import capture
 from tests.beam.recordings import exporting, replay
 

@@ -26,19 +26,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from heliograph import Error, Ok
-from heliograph._plain import (
-    NARROW,
-    WIDE,
-    Limits,
-    digits,
-    number_of,
-    pairs,
-    plain,
-    rendered,
-    single,
-    text_of,
-    unwrapped,
-)
+from heliograph._plain import NARROW, WIDE, Limits, pairs, plain, rendered, text_of
+from heliograph._util.scalars import digits, number_of, single, unwrapped
 
 
 class Color(enum.Enum):

@@ -22,6 +22,7 @@ from heliograph._util.files.problems import FileProblem, Where
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT
+from heliograph.catalog._standard_names import TIME_MEASUREMENTS, Combination, Instrument
 
 Stability: TypeAlias = Literal["development", "alpha", "beta", "release_candidate", "stable"]
 """OpenTelemetry's stability levels."""
@@ -29,26 +30,13 @@ Stability: TypeAlias = Literal["development", "alpha", "beta", "release_candidat
 type EventKind = Literal["point", "start", "stop", "exception"]
 SpanKind: TypeAlias = Literal["internal", "client", "server", "producer", "consumer"]
 Severity: TypeAlias = Literal["trace", "debug", "info", "warn", "error", "fatal"]
-Instrument: TypeAlias = Literal["counter", "sum", "last_value", "histogram", "summary"]
 Context: TypeAlias = Literal["local", "baggage"]
 """How far a context-bound field propagates: within the process, or to other services as baggage."""
-type Combination = Literal["last", "sum", "max", "min", "each"]
-"""How a last-value metric is aggregated across the worker processes of a service."""
 
-SPAN_EVENTS: Final = ("start", "stop", "exception")
-"""The name suffixes of a span's three events."""
-
-SPAN_ENDINGS: Final = ("stop", "exception")
-"""The name suffixes of the events that end a span. Each operation emits exactly one of them."""
 
 OUTCOME_TYPES: Final = frozenset({"result", "exception", "stacktrace"})
 """The field types that are exported under standard attribute names, such as `error.type`."""
 
-ERROR_TYPE: Final = "error.type"
-"""The derived tag that holds the error class of a failed result or an exception."""
-
-RESPONSE_STATUS: Final = "http.response.status_code"
-"""The attribute whose HTTP status code can mark a span as failed."""
 
 SCALAR_TYPES: Final = ("string", "int", "float", "number", "bool", "bytes")
 TYPES: Final = (
@@ -443,17 +431,10 @@ class Document(FrozenRecord):
         }
 
 
-def _create_nanosecond_field(name: str, brief: str) -> FieldSpec:
-    return FieldSpec(name=name, key=name, type="int", unit="ns", brief=brief, stability="stable")
-
-
 STANDARD_MEASUREMENTS: Final[Mapping[str, FieldSpec]] = MappingProxyType(
     {
-        "system_time": _create_nanosecond_field(
-            "system_time", "Wall-clock time of the event, since the epoch"
-        ),
-        "monotonic_time": _create_nanosecond_field("monotonic_time", "Monotonic time of the event"),
-        "duration": _create_nanosecond_field("duration", "Duration of the operation"),
+        key: FieldSpec(name=key, key=key, type="int", unit="ns", brief=brief, stability="stable")
+        for key, brief in TIME_MEASUREMENTS.items()
     }
 )
 """Measurements that every catalog may use without declaring them."""

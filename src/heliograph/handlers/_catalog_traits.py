@@ -21,8 +21,9 @@ lazy from heliograph.catalog._find import discover_catalogs, load, with_embedded
 lazy from heliograph.catalog._mapping.exported import REPORTS, class_only, unexported_keys
 lazy from heliograph.catalog._model import Document, EventSpec, Severity
 lazy from heliograph.catalog._policy import register
-lazy from heliograph.catalog._redaction.bound_rules import RuleCache, redact_url_fields
+lazy from heliograph.catalog._redaction.bound_rules import RuleCache
 lazy from heliograph.catalog._redaction.handler_redactor import HandlerRedactor
+lazy from heliograph.catalog._redaction.url_fields import redact_url_fields
 
 type _Name = str | os.PathLike[str]
 type CatalogLike = Catalog | Document | _Name | Iterable[_Name]

@@ -27,8 +27,8 @@ from sys import float_info
 from typing import Any, Final
 
 from heliograph._core import spans
-from heliograph._plain import number_of, unwrapped
 from heliograph._util.randomness import rng
+from heliograph._util.scalars import number_of, unwrapped
 from heliograph.metrics._definitions import Definition, Measure
 from heliograph.metrics._exponential_buckets import (
     BLANK_CELLS,

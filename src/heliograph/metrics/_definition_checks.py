@@ -19,7 +19,7 @@ from heliograph._util.files.problems import shorten
 from heliograph._util.records import FrozenRecord
 from heliograph._util.signatures import signature_of
 from heliograph.catalog._metric_defaults import default_buckets
-from heliograph.catalog._model import ERROR_TYPE, SPAN_ENDINGS, Instrument
+from heliograph.catalog._standard_names import ERROR_TYPE, SPAN_ENDINGS, Instrument
 from heliograph.catalog._units import conversion, intended_ucum_code, same_family
 from heliograph.metrics._definitions import Condition, Definition, Measure, Tag, Tagging
 from heliograph.metrics._unrecorded import unrecorded

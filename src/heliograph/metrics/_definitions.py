@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT, DEFAULT_BUCKETS
-from heliograph.catalog._model import Combination, Instrument
+from heliograph.catalog._standard_names import Combination, Instrument
 
 type TagType = Literal["string", "int", "float", "number", "bool"]
 

@@ -16,7 +16,7 @@ from typing import Final, Literal
 
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord, Record
-from heliograph.catalog._model import Instrument
+from heliograph.catalog._standard_names import Instrument
 from heliograph.metrics._definitions import Definition, Scope
 
 type TagValue = str | int | float | bool

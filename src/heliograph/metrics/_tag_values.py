@@ -19,8 +19,9 @@ from inspect import getattr_static
 from math import isfinite
 from typing import Any, Final
 
-from heliograph._plain import number_of, text_of, unwrapped
+from heliograph._plain import text_of
 from heliograph._secret_patterns.urls import redact_urls_in
+from heliograph._util.scalars import number_of, unwrapped
 from heliograph.metrics._definitions import Tag, TagType
 from heliograph.metrics._points import TagValue
 

@@ -10,8 +10,7 @@ import pytest
 
 from heliograph import Error, Ok
 from heliograph.catalog import load_text
-from heliograph.catalog._mapping.exported import OTHER, error_type
-from heliograph.catalog._mapping.outcome import error_fields, find_failure
+from heliograph.catalog._mapping.outcome import OTHER, error_fields, error_type, find_failure
 
 
 class Fault(Enum):

@@ -23,7 +23,7 @@ lazy from heliograph.beam import Node, ObserveError
 lazy from heliograph.beam._catalogs import APPLICATIONS
 lazy from heliograph.beam._event_names import for_catalog
 lazy from heliograph.catalog import Catalog
-lazy from heliograph.catalog._model import SPAN_EVENTS
+lazy from heliograph.catalog._standard_names import SPAN_EVENTS
 
 _EPILOG: Final = """\b
 Examples:

@@ -10,7 +10,8 @@ from typing import Any
 
 import click
 
-lazy from heliograph._plain import plain, rendered, single
+lazy from heliograph._plain import plain, rendered
+lazy from heliograph._util.scalars import single
 lazy from heliograph.modboss import Mapping
 lazy from heliograph.modboss.virtual import Script, ramp, sine, steps
 

@@ -9,7 +9,8 @@ from typing import Final
 
 from heliograph.catalog._mapping.exported import otel_instrument
 from heliograph.catalog._metric_defaults import default_buckets
-from heliograph.catalog._model import ERROR_TYPE, Alert, MetricSpec
+from heliograph.catalog._model import Alert, MetricSpec
+from heliograph.catalog._standard_names import ERROR_TYPE
 from heliograph.catalog._units import conversion, is_count, seconds
 
 # The default metric export interval. A rate needs two data points within its window.

@@ -28,7 +28,7 @@ from fnmatch import fnmatchcase
 from typing import Final, Literal
 
 from heliograph._tools.checks.python_modules import Binding, Import, Local, Module, Project, Scope
-from heliograph.catalog._model import SPAN_EVENTS
+from heliograph.catalog._standard_names import SPAN_EVENTS
 
 _ATTACH_FUNCTIONS: Final = frozenset({"attach", "attach_many", "on"})
 _API: Final = frozenset(

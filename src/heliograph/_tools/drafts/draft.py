@@ -11,11 +11,11 @@ from numbers import Integral
 from threading import RLock
 from typing import Any, Final, Literal, NamedTuple
 
-from heliograph._plain import number_of
 from heliograph._secret_patterns.scanner import is_secret_field, redact_text
 from heliograph._tools.checks.lint import TODO
 from heliograph._tools.generators import to_yaml
 from heliograph._util.files.problems import shorten
+from heliograph._util.scalars import number_of
 from heliograph.catalog._conformance import matches_type
 from heliograph.catalog._inference.naming import (
     NAME,
@@ -30,14 +30,13 @@ from heliograph.catalog._inference.scalars import TYPE_NAMES, to_scalar
 from heliograph.catalog._mapping.exported import sensitive_keys
 from heliograph.catalog._model import (
     SCALAR_TYPES,
-    SPAN_ENDINGS,
-    SPAN_EVENTS,
     STANDARD_MEASUREMENTS,
     STANDARD_METADATA,
     TYPES,
     Document,
     FieldSpec,
 )
+from heliograph.catalog._standard_names import SPAN_ENDINGS, SPAN_EVENTS
 
 _FRAMES_COMMENT: Final = (
     "# `frames` exports stack traces with their source lines, which can contain literal secrets.\n"

@@ -61,7 +61,8 @@ from heliograph._tools.generators.silence import (
 )
 from heliograph.catalog._mapping.exported import metric_attributes, otel_instrument
 from heliograph.catalog._mapping.prometheus_names import alert_name, label_name, label_value
-from heliograph.catalog._model import ERROR_TYPE, Alert, Document, MetricSpec
+from heliograph.catalog._model import Alert, Document, MetricSpec
+from heliograph.catalog._standard_names import ERROR_TYPE
 from heliograph.catalog._units import seconds
 
 SERVICE_LABELS: Final = prometheus.SERVICE_LABELS

@@ -33,7 +33,8 @@ from heliograph.catalog._mapping.prometheus_names import (
     label_name,
     schedule_alert_name,
 )
-from heliograph.catalog._model import ERROR_TYPE, Alert, Document, MetricSpec
+from heliograph.catalog._model import Alert, Document, MetricSpec
+from heliograph.catalog._standard_names import ERROR_TYPE
 from heliograph.catalog._units import symbol
 
 _Rule = dict[str, Any]

@@ -37,7 +37,6 @@ from heliograph.catalog._mapping.prometheus_names import (
     schedule_alert_name,
 )
 from heliograph.catalog._model import (
-    ERROR_TYPE,
     STANDARD_MEASUREMENTS,
     STANDARD_METADATA,
     WALL_TIME,
@@ -52,6 +51,7 @@ from heliograph.catalog._model import (
     SpanSpec,
     Use,
 )
+from heliograph.catalog._standard_names import ERROR_TYPE
 
 _MARKUP: Final = re.compile(r"([\\*\[\]<>|&~{}$^`]|(?<![^\W_])_|_(?![^\W_]))")
 # Characters that begin a Markdown block at the start of a line.

@@ -14,7 +14,6 @@ from typing import Any, Final
 from heliograph.catalog._mapping.exported import own_settings
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog._model import (
-    ERROR_TYPE,
     UNDER_WAY,
     Alert,
     Condition,
@@ -27,6 +26,7 @@ from heliograph.catalog._model import (
     SpanSpec,
     Use,
 )
+from heliograph.catalog._standard_names import ERROR_TYPE
 
 type Values = dict[str, Any]
 """A mapping in a catalog file. `_loading.grammar` defines its keys."""

@@ -9,7 +9,8 @@ from __future__ import annotations
 from math import isfinite
 from typing import Any, Final
 
-from heliograph._plain import number_of, text_of, unwrapped
+from heliograph._plain import text_of
+from heliograph._util.scalars import number_of, unwrapped
 
 TYPE_NAMES: Final[dict[type, str]] = {str: "string", int: "int", float: "float", bool: "bool"}
 """Maps the types that `to_scalar` returns to field types."""

@@ -12,7 +12,8 @@ from heliograph._util.files.problems import FileProblems, Where, did_you_mean, s
 from heliograph._util.files.scalar_shapes import ValidatedMapping, ValidatedValue
 from heliograph.catalog._loading.entry_rules import check_field_value, one_or_many
 from heliograph.catalog._mapping.prometheus_names import ENVIRONMENT_LABEL, alert_name, label_name
-from heliograph.catalog._model import ERROR_TYPE, Alert, FieldSpec, MetricSpec
+from heliograph.catalog._model import Alert, FieldSpec, MetricSpec
+from heliograph.catalog._standard_names import ERROR_TYPE
 from heliograph.catalog._units import seconds
 
 _DEFAULT_WINDOW: Final = "5m"

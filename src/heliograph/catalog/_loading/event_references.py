@@ -17,7 +17,8 @@ from heliograph._util.files.problems import (
     shorten,
 )
 from heliograph.catalog._discovery.registry import sources_of_namespace
-from heliograph.catalog._model import SPAN_ENDINGS, SPAN_EVENTS, Document, EventSpec, SpanSpec
+from heliograph.catalog._model import Document, EventSpec, SpanSpec
+from heliograph.catalog._standard_names import SPAN_ENDINGS, SPAN_EVENTS
 from heliograph.catalog.errors import CatalogError
 lazy from heliograph.catalog._discovery.registry import Source
 lazy from heliograph.catalog._loading.entry_rules import LoaderState

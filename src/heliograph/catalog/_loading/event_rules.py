@@ -18,7 +18,6 @@ from heliograph.catalog._loading.entry_rules import (
 from heliograph.catalog._loading.erlang_rules import parse_erlang_span
 from heliograph.catalog._loading.schedule_rules import parse_schedules
 from heliograph.catalog._model import (
-    SPAN_EVENTS,
     STANDARD_MEASUREMENTS,
     STANDARD_METADATA,
     Deprecation,
@@ -28,6 +27,7 @@ from heliograph.catalog._model import (
     UnsafeDeclaration,
     Use,
 )
+from heliograph.catalog._standard_names import SPAN_EVENTS
 
 _IMPLIED_MEASUREMENTS: Final = frozendict(
     {

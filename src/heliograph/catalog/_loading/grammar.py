@@ -16,14 +16,8 @@ from typing import Any, Final, get_args
 from heliograph._util.files.scalar_shapes import Choice, Flag, Integer, Number, ScalarValue, Text
 from heliograph._util.files.shapes import Either, Key, ListOf, MapOf, Record
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT
-from heliograph.catalog._model import (
-    TYPES,
-    Context,
-    Instrument,
-    Severity,
-    SpanKind,
-    Stability,
-)
+from heliograph.catalog._model import TYPES, Context, Severity, SpanKind, Stability
+from heliograph.catalog._standard_names import Instrument
 
 _SEGMENT: Final = "[a-z][a-z0-9_]*"
 

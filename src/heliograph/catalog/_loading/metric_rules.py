@@ -27,16 +27,14 @@ from heliograph.catalog._loading.entry_rules import (
 from heliograph.catalog._mapping.outcome import status_fields
 from heliograph.catalog._metric_defaults import CARDINALITY_LIMIT
 from heliograph.catalog._model import (
-    ERROR_TYPE,
-    SPAN_EVENTS,
     UNDER_WAY,
     Condition,
     EventSpec,
     FieldSpec,
-    Instrument,
     MetricSpec,
     UnsafeDeclaration,
 )
+from heliograph.catalog._standard_names import ERROR_TYPE, SPAN_EVENTS, Instrument
 from heliograph.catalog._units import conversion, is_count, same_family
 lazy from heliograph.catalog._loading.event_references import EventResolver
 

@@ -12,7 +12,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Any, Final, Literal, NotRequired, TypedDict, cast
 
-from heliograph.catalog._model import ERROR_TYPE, OUTCOME_TYPES, STANDARD_METADATA, UNDER_WAY
+from heliograph.catalog._model import OUTCOME_TYPES, STANDARD_METADATA, UNDER_WAY
+from heliograph.catalog._standard_names import ERROR_TYPE
 
 EXTENSIONS: Final = "extensions"
 """The key under `policy` that holds the syntax that heliograph 0.5.0 added."""

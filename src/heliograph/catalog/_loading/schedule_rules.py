@@ -18,7 +18,6 @@ from heliograph.catalog._loading.entry_rules import (
 )
 from heliograph.catalog._mapping.prometheus_names import label_name
 from heliograph.catalog._model import (
-    ERROR_TYPE,
     WALL_TIME,
     Condition,
     FieldSpec,
@@ -26,6 +25,7 @@ from heliograph.catalog._model import (
     Schedule,
     SpanSpec,
 )
+from heliograph.catalog._standard_names import ERROR_TYPE
 from heliograph.catalog._units import seconds
 
 _MIN_PERIOD_S: Final = 60

@@ -33,32 +33,20 @@ The rules are:
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Mapping
-from enum import Enum
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple, TypeAlias
 
-from heliograph import Error
 from heliograph._core.policy import record
-from heliograph._util.class_names import qualified_name
 from heliograph.catalog._discovery.installed_catalogs import builtin_folder
-from heliograph.catalog._model import (
-    ERROR_TYPE,
-    Document,
-    EventSpec,
-    FieldSpec,
-    MetricSpec,
-    SpanSpec,
-    Use,
-)
+from heliograph.catalog._model import Document, EventSpec, FieldSpec, MetricSpec, SpanSpec, Use
+from heliograph.catalog._standard_names import ERROR_TYPE
 
 __all__ = [
     "EXCEPTION_MESSAGE",
     "EXCEPTION_STACKTRACE",
     "EXCEPTION_TYPE",
     "ORPHAN",
-    "OTHER",
     "REPORTS",
     "TRUNCATED",
     "Attribute",
@@ -68,7 +56,6 @@ __all__ = [
     "attribute_type",
     "class_only",
     "context_attributes",
-    "error_type",
     "log_attributes",
     "log_events",
     "metric_attributes",
@@ -96,7 +83,6 @@ TRUNCATED: Final = "heliograph.truncated"
 ORPHAN: Final = "heliograph.orphan"
 """The attribute that is true on a span that was ended because its end event never arrived."""
 
-_ERROR_TYPE_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,63}")
 
 _SCALARS: Final = frozendict(
     {
@@ -300,43 +286,6 @@ def metric_attributes(metric: MetricSpec, document: Document) -> tuple[Attribute
     if metric.error_type:
         attributes.append(_error_type_attribute())
     return _deduplicate(attributes)
-
-
-OTHER: Final = "_OTHER"
-"""OpenTelemetry's fallback value for `error.type`."""
-
-
-def error_type(value: object, *, sensitive: bool = False) -> str | None:
-    """Return the low-cardinality `error.type` of a result or exception.
-
-    For an exception, this is its qualified class name, omitting the module for builtins. For an
-    `Error`, it depends on the reason: the class name of an exception, the name of an enum member,
-    or a string that is one word of at most 64 characters, such as `timeout` or `illegal_address`.
-    A tuple such as `("exception", 2)` has the type of its first element, as in Erlang.
-    Anything else is `_OTHER`, because every distinct sentence or number would create a new series.
-
-    Args:
-        value: An `Ok`, an `Error`, or an exception.
-        sensitive: Whether only class names may be exported.
-
-    Returns:
-        The error type, or None unless `value` is an `Error` or an exception.
-    """
-    if isinstance(value, Error):
-        value = value.reason
-        while type(value) is tuple and value:
-            value = value[0]
-    elif not isinstance(value, BaseException):
-        return None
-    if isinstance(value, BaseException):
-        return qualified_name(type(value))
-    if sensitive:
-        return OTHER
-    if isinstance(value, Enum):
-        return value.name or OTHER  # a flag without any named bit has no name
-    if type(value) is str and _ERROR_TYPE_PATTERN.fullmatch(value):
-        return value
-    return OTHER
 
 
 def otel_instrument(metric: MetricSpec) -> OtelInstrument:

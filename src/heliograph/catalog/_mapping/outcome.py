@@ -12,12 +12,15 @@ applies is the failure:
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
+from enum import Enum
 from typing import Any, Final, Literal, NamedTuple
 
 from heliograph import Error, Ok
-from heliograph.catalog._mapping.exported import OTHER, error_type
-from heliograph.catalog._model import RESPONSE_STATUS, EventSpec
+from heliograph._util.class_names import qualified_name
+from heliograph.catalog._model import EventSpec
+from heliograph.catalog._standard_names import RESPONSE_STATUS
 
 RESULT: Final = "result"
 """The metadata key under which an `Error` is always a failure."""
@@ -30,6 +33,11 @@ A key that is marked as `data` is only a failure if it holds an `Error`, whose r
 
 type StatusFields = tuple[tuple[str, int], ...]
 """The metadata keys that hold an HTTP status, each with the lowest status that is an error."""
+
+OTHER: Final = "_OTHER"
+"""OpenTelemetry's fallback value for `error.type`."""
+
+_ERROR_TYPE_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_.-]{0,63}")
 
 _FAILING_TYPES: Final = {
     "point": {"result", "exception"},
@@ -46,6 +54,39 @@ class Failure(NamedTuple):
     cause: object = None
     """The exception or the result, or None for an HTTP status or an unreadable reason."""
     sensitive: bool = False
+
+
+def error_type(value: object, *, sensitive: bool = False) -> str | None:
+    """Return the low-cardinality `error.type` of a result or exception.
+
+    For an exception, this is its qualified class name, omitting the module for builtins. For an
+    `Error`, it depends on the reason: the class name of an exception, the name of an enum member,
+    or a string that is one word of at most 64 characters, such as `timeout` or `illegal_address`.
+    A tuple such as `("exception", 2)` has the type of its first element, as in Erlang.
+    Anything else is `_OTHER`, because every distinct sentence or number would create a new series.
+
+    Args:
+        value: An `Ok`, an `Error`, or an exception.
+        sensitive: Whether only class names may be exported.
+
+    Returns:
+        The error type, or None unless `value` is an `Error` or an exception.
+    """
+    if isinstance(value, Error):
+        value = value.reason
+        while type(value) is tuple and value:
+            value = value[0]
+    elif not isinstance(value, BaseException):
+        return None
+    if isinstance(value, BaseException):
+        return qualified_name(type(value))
+    if sensitive:
+        return OTHER
+    if isinstance(value, Enum):
+        return value.name or OTHER  # a flag without any named bit has no name
+    if type(value) is str and _ERROR_TYPE_PATTERN.fullmatch(value):
+        return value
+    return OTHER
 
 
 def error_fields(event: EventSpec) -> ErrorFields:

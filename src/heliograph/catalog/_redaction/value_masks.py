@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from heliograph._plain import Limits, plain
 from heliograph._secret_patterns.scanner import redact_text
 from heliograph._util.lazy_patterns import lazy_pattern
-from heliograph.catalog._mapping.exported import error_type
+from heliograph.catalog._mapping.outcome import error_type
 from heliograph.catalog._redaction.text_masking import escaped_forms
 
 MAX_CHARACTERS: Final = 4096

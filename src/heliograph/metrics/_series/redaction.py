@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 
 from heliograph._core.policy import Policy
 from heliograph._secret_patterns.urls import HTTP_ROUTE, URL_ATTRIBUTES
-from heliograph.catalog._model import STANDARD_MEASUREMENTS
+from heliograph.catalog._standard_names import TIME_MEASUREMENTS
 from heliograph.metrics._definitions import NO_SCOPE, Definition
 
 
@@ -50,7 +50,7 @@ def find_redaction(
             hidden_metadata.update(tag.key for tag in definition.tags)
             hidden_metadata.update(key for key, _ in definition.errors.get(event, ()))
             measurement = definition.measurement
-            if isinstance(measurement, str) and measurement not in STANDARD_MEASUREMENTS:
+            if isinstance(measurement, str) and measurement not in TIME_MEASUREMENTS:
                 hidden_measurements.add(measurement)
     return MetricRedaction(
         tags=frozenset(

@@ -22,8 +22,8 @@ from heliograph._core.policy import record as policy_record
 from heliograph._secret_patterns.urls import redacted_urls
 from heliograph._util.gauge_owners import GaugeOwner, current_owner, gauge_tables
 from heliograph.catalog._mapping.outcome import find_failure
-from heliograph.catalog._model import ERROR_TYPE
-from heliograph.catalog._redaction.bound_rules import redact_url_fields
+from heliograph.catalog._redaction.url_fields import redact_url_fields
+from heliograph.catalog._standard_names import ERROR_TYPE
 from heliograph.metrics._aggregators import (
     FAILED,
     INVALID_TAG,

@@ -7,7 +7,8 @@ import json
 from collections.abc import Mapping
 from typing import Any, Final, Protocol
 
-from heliograph._plain import DICT_TYPES, number_of, unwrapped
+from heliograph._plain import DICT_TYPES
+from heliograph._util.scalars import number_of, unwrapped
 from heliograph.metrics._aggregators import INVALID_TAG
 from heliograph.metrics._points import TagValue
 from heliograph.metrics._series.series_table import Table

@@ -12,9 +12,9 @@ from math import isfinite
 from typing import Any, Final, NamedTuple
 
 from heliograph import EMPTY
-from heliograph._plain import digits
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord
+from heliograph._util.scalars import digits
 from heliograph.modboss.errors import ImpossibleValueError, shown
 from heliograph.modboss.events import VALUE_IGNORED
 lazy from heliograph.modboss._object_types import ObjectType

@@ -13,8 +13,8 @@ from typing import (
     get_args,
 )
 
-from heliograph._plain import unwrapped
 from heliograph._util.public_classes import set_module
+from heliograph._util.scalars import unwrapped
 from heliograph.modboss._object_types import BITS, ObjectType
 from heliograph.modboss.errors import CodecInputError, shown
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from collections.abc import Mapping as MappingOf
 from typing import Any, NamedTuple
 
-from heliograph._plain import unwrapped
+from heliograph._util.scalars import unwrapped
 from heliograph.modboss.codecs._base import Codec, Compiled, Endian, Metadata, is_boolean_bit
 from heliograph.modboss.codecs._enums_and_flags import Choice, IntegerBackedCodec, Unlisted
 from heliograph.modboss.codecs._numbers import IntName, Number, Scale, integer

@@ -9,7 +9,7 @@ from typing import Any, Final
 from opentelemetry.sdk.metrics.export import ExponentialHistogram, Gauge, Histogram, Metric
 from opentelemetry.sdk.util.instrumentation import InstrumentationScope
 
-from heliograph._plain import unwrapped
+from heliograph._util.scalars import unwrapped
 from heliograph.metrics._definitions import Definition, Scope
 from heliograph.metrics._points import (
     Exemplar,

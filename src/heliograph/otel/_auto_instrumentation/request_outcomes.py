@@ -20,8 +20,8 @@ from opentelemetry.trace import SpanKind, Status, StatusCode
 
 from heliograph._secret_patterns.urls import HTTP_ROUTE
 from heliograph.catalog._mapping.exported import EXCEPTION_MESSAGE, EXCEPTION_TYPE
-from heliograph.catalog._model import ERROR_TYPE
 from heliograph.catalog._redaction.export_redactor import observations
+from heliograph.catalog._standard_names import ERROR_TYPE
 from heliograph.otel._process.hooks import guarded
 lazy from heliograph.metrics._series.values_without_events import Record
 

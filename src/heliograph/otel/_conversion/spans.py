@@ -44,17 +44,11 @@ from heliograph.catalog._mapping.outcome import (
     status_fields,
 )
 from heliograph.catalog._mapping.span_names import build_name_renderer, fields_in_name
-from heliograph.catalog._model import (
-    ERROR_TYPE,
-    STANDARD_METADATA,
-    Document,
-    EventSpec,
-    FieldSpec,
-    SpanSpec,
-)
+from heliograph.catalog._model import STANDARD_METADATA, Document, EventSpec, FieldSpec, SpanSpec
 from heliograph.catalog._policy import restrict_span
 from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.catalog._redaction.sensitive_values import remember_unrecorded, remember_values
+from heliograph.catalog._standard_names import ERROR_TYPE
 from heliograph.otel._process.forks import (
     PROCESS_INITIALIZED,
     register_after_fork,

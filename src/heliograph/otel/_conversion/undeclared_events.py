@@ -25,8 +25,6 @@ from heliograph.catalog._mapping import semconv
 from heliograph.catalog._mapping.outcome import error_fields, find_failure
 from heliograph.catalog._metric_defaults import default_buckets
 from heliograph.catalog._model import (
-    ERROR_TYPE,
-    SPAN_EVENTS,
     STANDARD_METADATA,
     Document,
     EventKind,
@@ -35,6 +33,7 @@ from heliograph.catalog._model import (
     SpanSpec,
     Use,
 )
+from heliograph.catalog._standard_names import ERROR_TYPE, SPAN_EVENTS
 from heliograph.metrics import Aggregate, Definition, DefinitionError, Scope
 from heliograph.metrics._series.values_without_events import VALUE, scalars
 from heliograph.otel._process.bridge_registry import lifecycle_lock

@@ -35,8 +35,8 @@ from opentelemetry.propagators.textmap import (
 
 from heliograph import EMPTY
 from heliograph._core.context import baggage_sources, bound_as_baggage, ever_bound
-from heliograph._plain import unwrapped
 from heliograph._util.lazy_patterns import lazy_pattern
+from heliograph._util.scalars import unwrapped
 from heliograph.catalog import Catalog
 from heliograph.catalog._model import Document
 from heliograph.catalog._redaction.bound_rules import RuleCache, shared_rules

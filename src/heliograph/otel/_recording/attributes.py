@@ -20,7 +20,7 @@ from math import isfinite
 from typing import Any, Final, NamedTuple, NoReturn
 
 from heliograph._plain import Limits as PlainLimits
-from heliograph._plain import number_of, plain, text_of, unwrapped
+from heliograph._plain import plain, text_of
 from heliograph._secret_patterns.scanner import mask_keys, may_change_declared
 from heliograph._secret_patterns.truncation import SCAN_MARGIN, redact_and_truncate
 from heliograph._secret_patterns.urls import (
@@ -31,6 +31,7 @@ from heliograph._secret_patterns.urls import (
 )
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord
+from heliograph._util.scalars import number_of, unwrapped
 from heliograph.catalog._mapping.exported import TRUNCATED, Attribute, AttributeType
 from heliograph.catalog._model import EventSpec, Use
 from heliograph.catalog._redaction.bound_rules import current_redactor

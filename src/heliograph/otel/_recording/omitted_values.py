@@ -14,9 +14,9 @@ from collections.abc import Mapping, Sequence
 from math import isfinite
 from typing import Any, Final
 
-from heliograph._plain import number_of, unwrapped
 from heliograph._secret_patterns.scanner import redact_text
 from heliograph._util.files.problems import shorten, single_line
+from heliograph._util.scalars import number_of, unwrapped
 
 _log: Final = logging.getLogger("heliograph.otel")
 _MAX_NAMES_PER_WARNING: Final = 10

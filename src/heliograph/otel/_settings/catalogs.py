@@ -32,8 +32,9 @@ from heliograph.catalog._find import (
     load_installed,
     load_known,
 )
-from heliograph.catalog._model import SPAN_EVENTS, Document, EventSpec
+from heliograph.catalog._model import Document, EventSpec
 from heliograph.catalog._policy import register
+from heliograph.catalog._standard_names import SPAN_EVENTS
 from heliograph.metrics._unrecorded import unrecorded
 from heliograph.otel._recording.declared_keys import DeclaredKeys
 from heliograph.otel._recording.omitted_values import OmittedValues, format_names

@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Any, Final, cast
 
-from heliograph._plain import digits
 from heliograph._util.files.problems import FileProblems
 from heliograph._util.files.scalar_shapes import ValidatedMapping
+from heliograph._util.scalars import digits
 from heliograph.modboss.codecs._bits import Part
 from heliograph.modboss.codecs._enums_and_flags import Choice, NamedFlags
 lazy from heliograph.modboss import Mapping, Schema

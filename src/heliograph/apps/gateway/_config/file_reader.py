@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import Any, Final
 
 from heliograph import Telemetry
-from heliograph._plain import digits
 from heliograph._util.files.problems import (
     FileProblems,
     StopReadingError,
@@ -28,6 +27,7 @@ from heliograph._util.files.scalar_shapes import ValidatedMapping, ValidatedValu
 from heliograph._util.files.shapes import check_file
 from heliograph._util.hosts import is_host, is_loopback, split_address
 from heliograph._util.import_errors import Extra, manual_hint
+from heliograph._util.scalars import digits
 from heliograph.apps._beam import read_nodes
 from heliograph.apps.gateway._config.alarm_limits import (
     AlarmLimits,

@@ -10,9 +10,9 @@ from ipaddress import IPv4Network, IPv6Network
 from pathlib import Path
 from typing import Any, Final
 
-from heliograph._plain import digits
 from heliograph._util.files.problems import Where
 from heliograph._util.public_classes import set_module
+from heliograph._util.scalars import digits
 from heliograph.apps._beam import NodeConfig
 from heliograph.apps.gateway._config.alarm_limits import AlarmLimits, to_finite_float
 from heliograph.apps.gateway._config.settings import CLUSTER, GATEWAY, GROUP

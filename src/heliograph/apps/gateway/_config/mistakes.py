@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Final
 
 from heliograph import modboss
-from heliograph._plain import digits
+from heliograph._util.scalars import digits
 from heliograph.apps.gateway._config.alarm_limits import TOLERATED_TEXTS, ambiguous_names
 from heliograph.apps.gateway._config.gateway_config import (
     MAX_BITS,

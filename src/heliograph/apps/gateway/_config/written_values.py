@@ -11,7 +11,7 @@ from math import isnan
 from numbers import Integral
 from typing import Any, Final
 
-from heliograph._plain import digits
+from heliograph._util.scalars import digits
 from heliograph.apps.gateway._config.gateway_config import WriteRule
 from heliograph.apps.gateway._exception_codes import ILLEGAL_VALUE, RefusedError
 from heliograph.modboss import ModbossError

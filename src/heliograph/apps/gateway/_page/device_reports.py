@@ -11,7 +11,7 @@ from typing import Any, Final, Literal, cast
 from weakref import WeakKeyDictionary
 
 from heliograph import modboss
-from heliograph._plain import single
+from heliograph._util.scalars import single
 from heliograph.apps.gateway._config.alarm_limits import to_finite_float
 from heliograph.apps.gateway._config.gateway_config import DeviceConfig, GatewayConfig
 from heliograph.apps.gateway._devices.states import NO_BITS, to_text_value

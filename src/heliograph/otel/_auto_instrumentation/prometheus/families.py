@@ -16,7 +16,7 @@ from types import SimpleNamespace
 from typing import Any, Final
 
 from heliograph.catalog._mapping.prometheus_names import metric_name
-from heliograph.catalog._model import Instrument
+from heliograph.catalog._standard_names import Instrument
 from heliograph.metrics._definitions import Definition
 from heliograph.metrics._points import (
     WORKER,
