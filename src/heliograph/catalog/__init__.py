@@ -9,10 +9,14 @@ A catalog is a YAML file. Once loaded, it can select events by glob pattern:
 
 from __future__ import annotations
 
-from heliograph._util.files.problems import FileProblem, Where
-from heliograph.catalog._catalog import Catalog
-from heliograph.catalog._find import load
-from heliograph.catalog._model import (
+# The imports are lazy because `heliograph.metrics` only needs a few of this package's modules.
+lazy from heliograph._util.files.problems import FileProblem, Where
+lazy from heliograph.catalog._catalog import Catalog
+lazy from heliograph.catalog._find import load
+lazy from heliograph.catalog._handlers_file import Attachment, attach_from_config
+lazy from heliograph.catalog._loading.grammar import format_reference
+lazy from heliograph.catalog._loading.loader import load_document, load_text
+lazy from heliograph.catalog._model import (
     Alert,
     Condition,
     Deprecation,
@@ -27,7 +31,7 @@ from heliograph.catalog._model import (
     SpanSpec,
     Use,
 )
-from heliograph.catalog.errors import (
+lazy from heliograph.catalog.errors import (
     CatalogError,
     ConfigError,
     ConformanceError,
@@ -36,11 +40,6 @@ from heliograph.catalog.errors import (
     UnknownCatalogError,
     Violation,
 )
-
-# Importing the file parsers would slow down startup.
-lazy from heliograph.catalog._handlers_file import Attachment, attach_from_config
-lazy from heliograph.catalog._loading.grammar import format_reference
-lazy from heliograph.catalog._loading.loader import load_document, load_text
 
 __all__ = [
     "Alert",

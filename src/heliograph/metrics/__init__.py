@@ -24,7 +24,6 @@ from __future__ import annotations
 from heliograph.catalog._metric_defaults import DEFAULT_BUCKETS
 from heliograph.metrics._aggregate import Aggregate
 from heliograph.metrics._definitions import Condition, Definition, Scope, Tag
-from heliograph.metrics._from_catalog import from_catalog
 from heliograph.metrics._kinds import (
     counter,
     gauge,
@@ -41,6 +40,7 @@ from heliograph.metrics._points import (
     NumberPoint,
 )
 from heliograph.metrics.errors import DefinitionError
+lazy from heliograph.metrics._from_catalog import from_catalog
 
 __all__ = [
     "DEFAULT_BUCKETS",

@@ -26,7 +26,6 @@ from heliograph._core.handlers import METRICS_ID_PREFIX, Specialize
 from heliograph._core.protocols import Handler
 from heliograph._util.forks.locks import hold_during_fork
 from heliograph._util.public_classes import set_module
-from heliograph.catalog._mapping.exported import OtelInstrument
 from heliograph.metrics._aggregators import Aggregator
 from heliograph.metrics._child_processes import ChildProcesses
 from heliograph.metrics._definition_warnings import DefinitionWarnings
@@ -51,6 +50,7 @@ from heliograph.metrics._series.values_without_events import Record as Recorder
 from heliograph.metrics._series.values_without_events import recorder
 from heliograph.metrics._unrecorded import unrecorded
 from heliograph.metrics.errors import DefinitionError
+lazy from heliograph.catalog._mapping.exported import OtelInstrument
 lazy from heliograph.metrics._shared.export_stream import ExportStream
 lazy from heliograph.metrics._shared.workers import Workers
 

@@ -7,23 +7,23 @@ import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import lru_cache
-from inspect import Parameter
 from itertools import pairwise
 from math import inf, isfinite
 from operator import attrgetter, itemgetter, methodcaller
 from typing import Any, Final, NoReturn
+lazy from inspect import Parameter
 
 from heliograph import EventNameError
 from heliograph._argument_checks import NameOrHandle, check_name, resolve_events
-from heliograph._util.files.problems import shorten
 from heliograph._util.records import FrozenRecord
-from heliograph._util.signatures import signature_of
 from heliograph.catalog._metric_defaults import default_buckets
 from heliograph.catalog._standard_names import ERROR_TYPE, SPAN_ENDINGS, Instrument
 from heliograph.catalog._units import conversion, intended_ucum_code, same_family
 from heliograph.metrics._definitions import Condition, Definition, Measure, Tag, Tagging
 from heliograph.metrics._unrecorded import unrecorded
 from heliograph.metrics.errors import DefinitionError
+lazy from heliograph._util.files.problems import shorten
+lazy from heliograph._util.signatures import signature_of
 
 type Events = NameOrHandle | Iterable[NameOrHandle]
 

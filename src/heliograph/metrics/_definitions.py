@@ -62,8 +62,8 @@ class Condition(FrozenRecord):
 
 
 @set_module("heliograph.metrics")
-@dataclass(frozen=True, slots=True, eq=False)
-class Definition:
+@dataclass(frozen=True, slots=True, repr=False, eq=False)
+class Definition(FrozenRecord):
     """A metric: an instrument that aggregates one measurement of some events, split by tags.
 
     Create definitions with `counter`, `sum`, `gauge`, `histogram`, `summary` or
@@ -123,6 +123,9 @@ class Definition:
     removed_tags: frozenset[str] = frozenset()
     """For a directly recorded metric: attributes that only an earlier release recorded. Shared
     series that have one are not reported, and don't count toward the cardinality limit."""
+
+    __eq__ = object.__eq__
+    __hash__ = object.__hash__
 
     @property
     def error_type(self) -> bool:

@@ -28,7 +28,6 @@ from itertools import accumulate
 from math import inf, ldexp
 from typing import Any, Final
 
-from heliograph.catalog._mapping.exported import OtelInstrument
 from heliograph.catalog._mapping.prometheus_names import (
     ENVIRONMENT_LABEL,
     find_environment,
@@ -49,6 +48,7 @@ from heliograph.metrics._points import (
 )
 from heliograph.metrics._series.values_without_events import scalars
 from heliograph.metrics._shared.merged_versions import add_points
+lazy from heliograph.catalog._mapping.exported import OtelInstrument
 
 PROMETHEUS: Final = "text/plain; version=0.0.4; charset=utf-8"
 """The content type of Prometheus' text format."""

@@ -15,7 +15,6 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from enum import Enum
 from functools import lru_cache
-from inspect import getattr_static
 from math import isfinite
 from typing import Any, Final
 
@@ -128,7 +127,8 @@ def key_component(value: Any, kind: TagType | None) -> object:
 @lru_cache(maxsize=_MAX_CACHED_ENUMS)
 def _is_standard_enum(cls: type) -> bool:
     """Return whether `cls` is an enum that doesn't override `value`."""
-    if getattr_static(cls, "value", None) is not vars(Enum)["value"]:
+    # `inspect.getattr_static` does the same, but is slow to import.
+    if next((base for base in cls.__mro__ if "value" in vars(base)), None) is not Enum:
         return False
     if len(STANDARD_ENUMS) >= _MAX_CACHED_ENUMS:
         STANDARD_ENUMS.clear()

@@ -19,8 +19,8 @@ from typing import Any, Final, Literal, NamedTuple
 
 from heliograph import Error, Ok
 from heliograph._util.class_names import qualified_name
-from heliograph.catalog._model import EventSpec
 from heliograph.catalog._standard_names import RESPONSE_STATUS
+lazy from heliograph.catalog._model import EventSpec
 
 RESULT: Final = "result"
 """The metadata key under which an `Error` is always a failure."""

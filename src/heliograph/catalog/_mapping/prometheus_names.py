@@ -18,8 +18,8 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from heliograph._util.lazy_patterns import lazy_pattern
-from heliograph.catalog._mapping.exported import OtelInstrument
-from heliograph.catalog._model import Alert, MetricSpec, SpanSpec
+lazy from heliograph.catalog._mapping.exported import OtelInstrument
+lazy from heliograph.catalog._model import Alert, MetricSpec, SpanSpec
 
 ENVIRONMENT: Final = "deployment.environment.name"
 """The resource attribute that also becomes a label of every series, namely `ENVIRONMENT_LABEL`."""
