@@ -28,11 +28,9 @@ class Record:  # noqa: PLW1641 - a mutable record is unhashable
         return f"{type(self).__qualname__}({arguments})"
 
     def __eq__(self, other: object) -> bool:
-        cls: type = type(self)
-        if type(other) is not cls:
+        if type(other) is not type(self):
             return NotImplemented
-        get_key = _key_getter(cls)
-        return self is other or get_key(self) == get_key(other)
+        return self is other or _key_of(self) == _key_of(other)
 
 
 class FrozenRecord(Record):
@@ -41,8 +39,12 @@ class FrozenRecord(Record):
     __slots__ = ()
 
     def __hash__(self) -> int:
-        cls: type = type(self)
-        return hash(_key_getter(cls)(self))
+        return hash(_key_of(self))
+
+
+def _key_of(record: Any) -> object:
+    """Return the values of the fields that are compared."""
+    return _key_getter(record.__class__)(record)
 
 
 @lru_cache(maxsize=128)
