@@ -646,7 +646,7 @@ def test_invalid_project_settings_withhold_undeclared_values():
 
 @pytest.mark.medium
 def test_missing_parser_withholds_nothing_if_no_catalog_is_listed(monkeypatch, caplog):
-    monkeypatch.setattr("heliograph.catalog._find.read_cached", lambda _: None)
+    monkeypatch.setattr("heliograph.catalog._find.read_cached", lambda *_, **__: None)
     monkeypatch.setitem(sys.modules, "heliograph.catalog._loading.loader", None)
     output = io.StringIO()
 

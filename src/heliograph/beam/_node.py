@@ -24,6 +24,7 @@ from anyio.abc import TaskGroup
 from heliograph import Telemetry
 from heliograph._argument_checks import NameOrHandle, resolve_events
 from heliograph._core.handlers import is_metrics_handler
+from heliograph._util.components import COMPONENTS, use_component
 from heliograph._util.flags import parse_flag_argument
 from heliograph._util.public_classes import set_module
 from heliograph.beam._catalogs import Catalogs, load, running, select
@@ -234,6 +235,9 @@ class Node:
         )
         catalog.govern(self.telemetry)
         exporter = None if progress is None else ExporterRole(_exporter_label(), standby)
+        for document in catalog.documents:
+            if document.name in COMPONENTS:  # the node only aggregates the metrics that exist now
+                use_component(document.name)
         groups = Groups(plan, attached_to(self.telemetry), self.name)
         if not unhandled:
             self._remove_unhandled(plan, groups.locally_counted_events)

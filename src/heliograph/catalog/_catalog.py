@@ -22,6 +22,7 @@ from heliograph._core.protocols import Handler, OnFailure
 from heliograph._util.files.problems import FileProblem, FileProblems
 from heliograph._util.public_classes import set_module
 from heliograph.catalog._conformance import Conformance, Mode, enforce
+from heliograph.catalog._deferred_documents import is_contested, load_deferred
 from heliograph.catalog._discovery.standalone_catalogs import find_embedded
 from heliograph.catalog._mapping.exported import sensitive_keys
 from heliograph.catalog._mapping.shared_attributes import propagate_sensitivity
@@ -350,7 +351,12 @@ def _iter_conflicts(documents: Sequence[Document]) -> Iterable[FileProblem]:
                 f"{document.file}: catalog {document.name!r} is already declared in {first.file}"
             )
             yield FileProblem(message, None, "load one of them, or rename one")
-    documents = tuple(named.values())  # skip the duplicate catalogs reported above
+    documents = [  # skip the duplicate catalogs reported above
+        load_deferred(document)
+        if any(is_contested(document, other) for other in named.values())
+        else document
+        for document in named.values()
+    ]
     # A span is reported once, not for each of its three events. Metrics don't conflict, because
     # each is exported in the instrumentation scope of its catalog.
     for noun, section in (("span", "spans"), ("event", "events")):

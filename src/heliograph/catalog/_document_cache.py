@@ -14,12 +14,13 @@ import pickle
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from dataclasses import fields, is_dataclass
-from functools import cache
+from functools import cache, partial
 from hashlib import blake2b
 from pathlib import Path
 from types import MappingProxyType
 from typing import Any, Final
 
+from heliograph.catalog._deferred_documents import defer_document
 from heliograph.catalog._model import Document
 from heliograph.catalog._policy import declarations_of, remember_declarations
 
@@ -27,8 +28,11 @@ _PACKAGE: Final = Path(__file__).parents[1]
 _KEY_SIZE_BYTES: Final = 8
 
 
-def read_cached(path: Path) -> Document | None:
-    """Return the cached catalog for a YAML file, or None if the cache is missing or stale."""
+def read_cached(path: Path, *, defer: bool = False) -> Document | None:
+    """Return the cached catalog for a YAML file, or None if the cache is missing or stale.
+
+    With `defer`, the result is a `DeferredDocument`.
+    """
     with suppress(OSError, ValueError):  # the cache may come from another version
         sources, _, payload = path.with_suffix(".pickle").read_bytes().partition(b"\n")
         file = io.BytesIO(payload)
@@ -36,11 +40,16 @@ def read_cached(path: Path) -> Document | None:
         # A wheel is built together with its cache, so only a source tree can have another loader.
         is_same_loader = path.parent.parent == _PACKAGE or loader_hash == _loader_hash()
         if is_same_loader and file.read(_KEY_SIZE_BYTES) == _cache_key(path, sources):
-            cached: tuple[Document, Any] = _CatalogUnpickler(file, path.parent).load()
-            document, declarations = cached
-            remember_declarations(document, declarations)
-            return document
+            declarations = pickle.load(file)  # noqa: S301 - one of the package's own files
+            load = partial(_unpickle, file.read(), path.parent, declarations)
+            return defer_document(path, declarations, load) if defer else load()
     return None
+
+
+def _unpickle(payload: bytes, directory: Path, declarations: Mapping[str, Any]) -> Document:
+    document: Document = _CatalogUnpickler(io.BytesIO(payload), directory).load()
+    remember_declarations(document, declarations)
+    return document
 
 
 def write_cache(directory: Path, load_document: Callable[[Path], Document]) -> None:
@@ -54,7 +63,8 @@ def write_cache(directory: Path, load_document: Callable[[Path], Document]) -> N
         with path.with_suffix(".pickle").open("wb") as file:
             file.write(sources.encode() + b"\n")
             file.write(_loader_hash() + _cache_key(path, sources.encode()))
-            _CatalogPickler(file, path.parent).dump((document, declarations_of(document)))
+            pickle.dump(declarations_of(document), file, protocol=5)
+            _CatalogPickler(file, path.parent).dump(document)
 
 
 @cache

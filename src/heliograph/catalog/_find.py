@@ -22,6 +22,7 @@ lazy from zipfile import Path as ZipPath
 
 from heliograph._core.declared_catalogs import imported_catalogs, is_typed, register_imported
 from heliograph._core.policy import ALL_NAMESPACES, Policy, declare_policy, record, set_unreadable
+from heliograph._util.components import COMPONENTS, used_components
 from heliograph._util.environment_variables import warn_misnamed_variables
 from heliograph._util.files.problems import FileProblem
 from heliograph.catalog._catalog import Catalog, find_conflicts, find_original, is_copy
@@ -48,7 +49,7 @@ from heliograph.catalog._discovery.standalone_catalogs import Embedded, find_emb
 from heliograph.catalog._document_cache import read_cached
 from heliograph.catalog._embedding.loaded_catalogs import offer_to_pickles
 from heliograph.catalog._model import Document
-from heliograph.catalog._policy import declarations_of, register
+from heliograph.catalog._policy import declarations_of, find_declarations, register
 from heliograph.catalog._stale_references import reject_stale_references
 from heliograph.catalog.errors import CatalogError, UnknownCatalogError
 lazy from heliograph.catalog._loading.loader import load_document, load_module_data, load_text
@@ -142,7 +143,11 @@ def _identify(source: _Source) -> str:
 
 
 def load_known(
-    start: Path | None = None, *, strict: bool = False, log: logging.Logger = _log
+    start: Path | None = None,
+    *,
+    strict: bool = False,
+    log: logging.Logger = _log,
+    defer: bool = False,
 ) -> list[Document]:
     """Load the application's own catalogs, followed by all installed ones.
 
@@ -153,6 +158,8 @@ def load_known(
         start: A directory in the project. Defaults to the working directory.
         strict: Whether to raise the errors of the catalogs in `HELIOGRAPH_CATALOGS`.
         log: The logger for errors in the application's own catalogs.
+        defer: Whether a `DeferredDocument` may stand for the catalog of a component that hasn't
+            been imported.
     """
 
     def report(source: str, failure: Exception) -> None:
@@ -164,7 +171,7 @@ def load_known(
             log.error("A catalog in %s can't be used: %s", source, failure)
 
     warn_misnamed_variables()  # the built-in handlers and the live page also start here
-    built_in = [_load_registered(entry) for entry in built_in_catalogs().values()]
+    built_in = [_load_built_in(entry, defer=defer) for entry in built_in_catalogs().values()]
     application_catalogs: list[Document] = []
     for listed in catalog_lists(start):
         application_catalogs = _load_list(listed, built_in, partial(report, listed.source))
@@ -183,6 +190,13 @@ def load_known(
     register(documents)
     offer_to_pickles(documents)
     return documents
+
+
+def _load_built_in(entry: Installed, *, defer: bool) -> Document:
+    is_unused = entry.name in COMPONENTS and entry.name not in used_components
+    if defer and is_unused and isinstance(entry.path, Path):
+        return read_cached(entry.path, defer=True) or _load_registered(entry)
+    return _load_registered(entry)
 
 
 def _load_list(
@@ -225,7 +239,8 @@ def _unless_replaced(
 def discover_catalogs() -> Sequence[Document]:
     """Call `load_known` for a consumer that must work without any catalog, or without PyYAML.
 
-    The catalogs are loaded once for all consumers, unless the places to search have changed.
+    The catalogs are loaded once for all consumers, unless the places to search have changed. Those
+    of components may be deferred.
     """
     register_imported()
     directory = ""
@@ -239,7 +254,7 @@ def discover_catalogs() -> Sequence[Document]:
 @lru_cache(1)
 def _discover_once(*_search_paths: str) -> tuple[Sequence[Document], Policy]:
     try:
-        documents = load_known()
+        documents = load_known(defer=True)
     except ImportError as failure:
         listed = [entry for catalog_list in catalog_lists() for entry in catalog_list.entries]
         third_party = [name for name, entry in installed().items() if entry.origin != OWN]
@@ -252,7 +267,7 @@ def _discover_once(*_search_paths: str) -> tuple[Sequence[Document], Policy]:
                 failure,
             )
         documents = []
-    return documents, reduce(Policy.merge, map(declarations_of, documents), Policy())
+    return documents, reduce(Policy.merge, map(find_declarations, documents), Policy())
 
 
 def with_embedded(

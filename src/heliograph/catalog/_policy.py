@@ -10,6 +10,7 @@ from typing import Any, Final
 
 from heliograph._core.policy import Policy, declare_policy, record
 from heliograph._secret_patterns.urls import HTTP_ROUTE, URL_ATTRIBUTES
+from heliograph.catalog._deferred_documents import DeferredDocument
 from heliograph.catalog._mapping.exported import attribute_type, unexported_keys
 from heliograph.catalog._model import (
     OUTCOME_TYPES,
@@ -48,9 +49,16 @@ def register(documents: Iterable[Document]) -> None:
     if len(current) == len(previous) and all(map(is_, current, previous, strict=False)):
         return
     for document in documents:
-        cached, declarations = _cached.get(document.name, (None, {}))
-        declare_policy(declarations if cached is document else declarations_of(document))
+        declare_policy(find_declarations(document))
     _last.objects = (*documents, record.policy)
+
+
+def find_declarations(document: Document) -> Mapping[str, Any]:
+    """Return the result of `declarations_of`, from the catalog's cache file if it has one."""
+    if isinstance(document, DeferredDocument):
+        return document.declarations
+    cached, declarations = _cached.get(document.name, (None, {}))
+    return declarations if cached is document else declarations_of(document)
 
 
 def declarations_of(document: Document, *, compact: bool = False) -> dict[str, Any]:

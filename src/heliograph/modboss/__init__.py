@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+from heliograph._util.components import use_component as _use_component
 lazy from heliograph.modboss._device import AsyncDevice, Device
 lazy from heliograph.modboss._engine.refusals import Refusal, Refusals
 lazy from heliograph.modboss._engine.retrying import DEFAULT_RETRY, RetryPolicy, is_transient
@@ -83,6 +84,8 @@ lazy from heliograph.modboss.fields import (
     holding_register,
     input_register,
 )
+
+_use_component("modboss")
 
 __all__ = [
     "DEFAULT_RETRY",

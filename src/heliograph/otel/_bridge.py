@@ -171,7 +171,7 @@ class Bridge:
     @property
     def catalog(self) -> Catalog:
         """The catalogs whose events are exported."""
-        return self._catalogs.merged
+        return self._catalogs.complete
 
     @property
     def store(self) -> Store | None:
@@ -208,6 +208,10 @@ class Bridge:
         `replaces` record until this one does, and only then make their final export.
         """
         restart_after_fork()
+        # Only a sole bridge defers catalogs. Loading one swaps handlers, as a replacement does, and
+        # swaps must not overlap.
+        for other in bridges_of(self._telemetry):
+            other._handlers.components.load_all()
         try:
             if replaces:
                 self._replace(replaces, partial(self._start_recording, propagate, learn, replaces))
@@ -256,7 +260,7 @@ class Bridge:
         parts.modules = ModuleCatalogs(export, self._telemetry, self._catalogs.find)
         parts.modules.attach()
         with lifecycle_lock:  # another thread may be importing a module
-            parts.export_undeclared(self.catalog)
+            parts.export_undeclared(self.loaded_catalog)
         self._backend.start()
         correlate(self._backend.service_name)
         if propagate:
@@ -428,7 +432,7 @@ class Bridge:
                 part.detach()
         self.divide_undeclared_events()
         # The queued data is only redacted when it is encoded, so its keys must stay sensitive.
-        declare_policy({"sensitive_bindings": sensitive_keys(self.catalog.documents)})
+        declare_policy({"sensitive_bindings": sensitive_keys(self.loaded_catalog.documents)})
         bridges.remove(self)
         if self in default_bridges:  # any earlier, and a standalone module would export spans twice
             default_bridges.remove(self)
@@ -437,6 +441,11 @@ class Bridge:
             parts.aggregate.detach()
 
     # -- Queries for `lifecycle`, the exit hooks and `/metrics` -----------------------------------
+
+    @property
+    def loaded_catalog(self) -> Catalog:
+        """Like `catalog`, but with placeholders for the components that aren't in use."""
+        return self._catalogs.merged
 
     @property
     def backend(self) -> Backend:

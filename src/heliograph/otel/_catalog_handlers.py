@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection
 from heliograph.catalog import Catalog
 from heliograph.catalog._model import Document
 from heliograph.otel._bridge_parts import BridgeParts
+from heliograph.otel._catalogs.component_catalogs import ComponentCatalogs
 from heliograph.otel._catalogs.exported_catalogs import ExportedCatalogs
 from heliograph.otel._conversion.logs import LogBridge
 from heliograph.otel._conversion.spans import SpanBridge
@@ -23,6 +24,7 @@ class CatalogHandlers:
         self._parts = parts
         self._catalogs = catalogs
         self._old_names = RenamedEventForwarder(parts.telemetry)
+        self.components: ComponentCatalogs = ComponentCatalogs(parts.telemetry, self._add_component)
 
     def attach(self) -> None:
         """Export the initial catalogs."""
@@ -31,27 +33,36 @@ class CatalogHandlers:
         metric_events = () if aggregate is None else aggregate.handlers
         with self._old_names.forwarding(catalog, recorded=self._parts.defined.events):
             self._attach_parts(lambda part: part.attach(), catalog, metric_events)
+        self.components.attach(catalog)
 
     def detach(self) -> None:
         """Stop exporting spans and logs. The metrics stay, to record the bridge's last report."""
-        for part in self._old_names, self._parts.spans, self._parts.logs:
+        for part in self.components, self._old_names, self._parts.spans, self._parts.logs:
             if part is not None:
                 part.detach()
 
     def add_events(self, document: Document, exponential: bool | None = None) -> Document | None:
         """Export a catalog's events and metrics. Return it as exported, or None for a copy."""
-        parts = self._parts
         with lifecycle_lock:
+            self.components.load_rivals(document)
             if self._catalogs.has_copy(document):
                 return None
             document = self._catalogs.add(document)
-            parts.declare_events(document)
-            catalog = Catalog([document])
-            catalog.govern(self._parts.telemetry)
-            with self._old_names.forwarding(catalog):
-                metric_events = parts.add_metrics(catalog, exponential)
-                self._attach_parts(lambda part: part.add(document), catalog, metric_events)
+            self._attach_document(document, exponential)
             return document
+
+    def _add_component(self, document: Document) -> None:
+        """Export a built-in catalog in place of its placeholder. None has context fields."""
+        self._attach_document(self._catalogs.replace(document))
+
+    def _attach_document(self, document: Document, exponential: bool | None = None) -> None:
+        parts = self._parts
+        parts.declare_events(document)
+        catalog = Catalog([document])
+        catalog.govern(parts.telemetry)
+        with self._old_names.forwarding(catalog):
+            metric_events = parts.add_metrics(catalog, exponential)
+            self._attach_parts(lambda part: part.add(document), catalog, metric_events)
 
     def add_metrics(self, document: Document) -> None:
         """Export the metrics that were missing when a catalog was added."""

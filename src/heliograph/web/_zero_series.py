@@ -34,7 +34,7 @@ def _known_series(bridge: Bridge, aggregate: Aggregate) -> Iterator[tuple[Defini
     is_discovered = bridge.identity is not None and bridge.identity.discovers_catalogs
     documents = {
         document.name: document
-        for document in bridge.catalog.documents
+        for document in bridge.loaded_catalog.documents
         if _belongs_to_application(document, is_discovered=is_discovered)
     }
     cache = _series_cache.setdefault(aggregate, {})

@@ -9,6 +9,7 @@ Requires the `gateway` extra. Like Modbus links, it only runs on asyncio.
 
 from __future__ import annotations
 
+from heliograph._util.components import use_component as _use_component
 from heliograph._util.import_errors import Extra
 
 with Extra("gateway", "heliograph.apps.gateway"):
@@ -21,6 +22,8 @@ with Extra("gateway", "heliograph.apps.gateway"):
     from heliograph.apps.gateway._config.settings import DEFAULT, format_reference
     from heliograph.apps.gateway._export_settings import check_export
     from heliograph.apps.gateway._gateway import Gateway
+
+_use_component("gateway")
 
 __all__ = [
     "DEFAULT",

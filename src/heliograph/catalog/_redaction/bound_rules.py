@@ -209,7 +209,7 @@ class RuleCache:
         policy = record.policy
         documents = self._documents
         running: list[Any] = bridges
-        catalogs = [bridge.catalog for bridge in running]
+        catalogs = [bridge.loaded_catalog for bridge in running]
         inputs = [policy, documents, catalogs]
         cache = self._cache
         if cache is None or cache[0] != inputs:

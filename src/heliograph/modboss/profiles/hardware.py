@@ -16,6 +16,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, Final
 
+from heliograph._util.components import use_component
 from heliograph.modboss.profiles._hardware_events import (
     BATTERY_CHARGE,
     ENDED,
@@ -25,6 +26,8 @@ from heliograph.modboss.profiles._hardware_events import (
     VOLTAGE,
 )
 from heliograph.modboss.profiles._vocabulary import QUANTITIES, UNIT_CONVERSIONS, meaning
+
+use_component("hw")
 
 __all__ = ["instead", "report"]
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Mapping
 from dataclasses import replace
+from functools import lru_cache
 from typing import Any
 
 from heliograph.catalog import Catalog
@@ -13,7 +14,7 @@ from heliograph.catalog._mapping.exported import attribute_type
 from heliograph.catalog._mapping.shared_attributes import propagate_sensitivity
 from heliograph.catalog._model import Document
 from heliograph.catalog.errors import CatalogError
-from heliograph.otel._settings.catalogs import unless_disabled
+from heliograph.otel._settings.catalogs import load_components, unless_disabled
 
 
 class ExportedCatalogs:
@@ -25,6 +26,7 @@ class ExportedCatalogs:
 
     def __init__(self, catalog: Catalog) -> None:
         self._merged: Catalog = catalog
+        self._load_components = lru_cache(1)(load_components)
         self._documents: list[Document] = list(catalog.documents)
         self._positions: dict[str, int] = {
             document.name: position for position, document in enumerate(catalog.documents)
@@ -52,6 +54,11 @@ class ExportedCatalogs:
         if len(merged.documents) != len(self._documents):
             merged = self._merged = Catalog(self._documents)
         return merged
+
+    @property
+    def complete(self) -> Catalog:
+        """Like `merged`, but with the contents of the deferred catalogs."""
+        return self._load_components(self.merged)
 
     def add(self, document: Document) -> Document:
         """Add a catalog, and return it with the other catalogs' sensitive attributes applied.

@@ -22,6 +22,7 @@ from heliograph._util.files.problems import shorten
 from heliograph._util.lazy_patterns import lazy_pattern
 from heliograph._util.loss_logger import LossLogger
 from heliograph.catalog import Catalog
+from heliograph.catalog._deferred_documents import DeferredDocument, event_names, load_deferred
 from heliograph.catalog._discovery.registry import CATALOGS_ENV_VAR, sources_of_namespace
 from heliograph.catalog._embedding.loaded_catalogs import offer_to_pickles
 from heliograph.catalog._find import (
@@ -52,12 +53,12 @@ _MAX_TRACKED_NAMES: Final = 1000
 _VALID_EVENT_NAME: Final = lazy_pattern(r"[a-z][a-z0-9_]*(?:\.[a-z][a-z0-9_]*)*")
 
 
-def select_catalogs(catalogs: Catalogs) -> Catalog:
+def select_catalogs(catalogs: Catalogs, *, defer: bool = False) -> Catalog:
     """Load the given catalogs, or by default the application's own and all installed ones.
 
     The application's own catalogs are listed in `HELIOGRAPH_CATALOGS`, or else under
     `[tool.heliograph]` in the project's pyproject.toml. `ModuleCatalogs` adds the catalogs of
-    generated modules once the bridge starts.
+    generated modules once the bridge starts. `defer` is passed to `load_known`.
     """
     if isinstance(catalogs, Catalog):
         catalog = catalogs
@@ -70,13 +71,20 @@ def select_catalogs(catalogs: Catalogs) -> Catalog:
         # An empty list means the installed catalogs.
         catalog = Catalog(load_documents(*sources) or load_installed())
     else:
-        catalog = Catalog(load_known(strict=Environment().strict, log=_log))
+        catalog = Catalog(load_known(strict=Environment().strict, log=_log, defer=defer))
     register(catalog.documents)
     offer_to_pickles(catalog.documents)
     register_imported()
     if any(is_disabled(document.name) for document in catalog.documents):
         return Catalog(map(unless_disabled, catalog.documents))
     return catalog
+
+
+def load_components(catalog: Catalog) -> Catalog:
+    """Return a catalog as `select_catalogs` would have without `defer`."""
+    if not any(isinstance(document, DeferredDocument) for document in catalog.documents):
+        return catalog
+    return Catalog(unless_disabled(load_deferred(document)) for document in catalog.documents)
 
 
 def is_disabled(catalog: str) -> bool:
@@ -203,7 +211,8 @@ class UndeclaredTracker:
         self._discovered = discovered
         self._policy = policy
         self._reported_catalogs: set[str] = set()
-        self._own_namespaces = _namespaces(self._known)
+        self._initial_events = {*event_names(document) for document in catalog.documents}
+        self._own_namespaces = _namespaces(self._initial_events)
         self._declared_namespaces = self._own_namespaces
         # Another dispatcher's bridge is usually not the one that monitors the process.
         is_expected = not discovered and policy != "drop" and telemetry is default()
@@ -214,7 +223,7 @@ class UndeclaredTracker:
             installed_names = installed().keys()
             for document in discover_catalogs():
                 if document.name in installed_names:
-                    self._declared_namespaces |= _namespaces(document.events)
+                    self._declared_namespaces |= _namespaces(event_names(document))
         self.exports: bool = exported
         self._seen: set[str] = set()
         self._unreported_events: list[str] = []
@@ -281,6 +290,8 @@ class UndeclaredTracker:
     ) -> None:
         if event in self._seen:  # a concurrent emitter, or another bridge has started observing
             return
+        if event in self._initial_events and event not in self._known:
+            return  # the event is about to load its deferred catalog
         self._seen.add(event)
         if len(self._seen) >= _MAX_TRACKED_NAMES:  # the names are generated dynamically
             self._observation.close()

@@ -28,6 +28,7 @@ from opentelemetry.sdk.trace.sampling import ParentBased, Sampler
 
 from heliograph.otel._process import hooks
 from heliograph.otel._settings.backoff import Backoff
+from heliograph.otel._settings.catalogs import load_components
 from heliograph.otel._settings.defined_metrics import DefinedMetrics
 from heliograph.otel._settings.open_span_limits import OpenSpanLimits
 from heliograph.otel.errors import ConfigurationError, Fault
@@ -82,7 +83,7 @@ class SetupIdentity(NamedTuple):
             and self.exports_undeclared == other.exports_undeclared
             and _equal(self.metrics, other.metrics)
             and _equal(self.settings, other.settings)
-            and self.catalog.documents == other.catalog.documents
+            and load_components(self.catalog).documents == load_components(other.catalog).documents
         )
 
     def differences(self, other: SetupIdentity) -> list[str]:

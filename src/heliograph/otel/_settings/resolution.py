@@ -13,7 +13,8 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from heliograph import default
-from heliograph._core.declared_catalogs import declared
+from heliograph._core.declared_catalogs import bridges, declared
+from heliograph._util.components import METRIC_NAMESPACES
 from heliograph.catalog import Catalog
 from heliograph.catalog._find import discover_catalogs
 from heliograph.catalog._mapping.exported import otel_instrument
@@ -75,6 +76,14 @@ def resolve_common_options[Options: CommonOptions](options: Options) -> Options:
     )
 
 
+def _may_defer_components(options: CommonOptions) -> bool:
+    """Return whether the built-in catalogs can wait until their components are imported."""
+    if bridges:  # see `Bridge.attach`
+        return False
+    # Only a loaded catalog can be checked for clashes with the metrics in code.
+    return not any(metric.name.lower().startswith(METRIC_NAMESPACES) for metric in options.metrics)
+
+
 def _reject_metric_clashes(options: CommonOptions, catalog: Catalog) -> None:
     """Raise `ConfigurationError` if a catalog declares one of the metrics that are in code."""
     if not options.metrics:
@@ -127,8 +136,10 @@ def resolve_pipeline_setup(options: Options) -> PipelineSetup:
     if registry.has_distro and options.dispatcher is default():
         options = replace(options, auto_instrument=True)
     settings = resolve_settings(options)
+    # A worker needs every metric's definition to filter the series of the other workers.
+    defer = settings.multiprocess_dir is None and _may_defer_components(options)
     try:
-        catalog = select_catalogs(options.catalogs)
+        catalog = select_catalogs(options.catalogs, defer=defer)
     except CatalogError:
         if not settings.disabled:  # `heliograph catalog draft` runs programs without their catalogs
             raise
@@ -171,7 +182,7 @@ def resolve_provider_setup(options: InstrumentOptions) -> ProviderSetup:
                 env.fault(name, problem, "install the package that has it, or unset it", [signal])
     for signal in env.report_errors():
         del providers[signal], targets[signal]
-    catalog = select_catalogs(options.catalogs)
+    catalog = select_catalogs(options.catalogs, defer=_may_defer_components(options))
     if not env.flag("OTEL_SDK_DISABLED"):
         _check_discovered_catalogs(options, catalog)
     _reject_metric_clashes(options, catalog)

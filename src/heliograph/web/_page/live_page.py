@@ -17,6 +17,7 @@ from opentelemetry.trace import get_current_span, get_tracer_provider
 
 from heliograph._core.policy import record
 from heliograph.catalog import Catalog, CatalogError
+from heliograph.catalog._deferred_documents import load_deferred
 from heliograph.catalog._find import discover_catalogs, load_installed, with_embedded
 from heliograph.metrics.errors import DirectoryError
 from heliograph.otel._auto_instrumentation.providers import is_bridge_provider
@@ -169,6 +170,7 @@ class _PageCatalogs:
         self._errors: list[str] = []
         try:
             others = load_installed(documents) if exported else discover_catalogs()
+            others = [load_deferred(document) for document in others]
             self._catalog = Catalog(with_embedded([*documents, *others]))
         except CatalogError as error:
             self._catalog = exported[0] if exported else Catalog([])
