@@ -13,9 +13,32 @@ from heliograph.apps.collect._receiver import Address
 from heliograph.web._history import Series, Worker
 from tests.apps.demo.browser import Browser
 from tests.support.history_samples import NOW_NS, build_log, build_span
+from tests.web.page.layout_checks import wait_for_text
 
 LONG_NAME = "a.very.long.name.that.no.one.expected." * 5
 CHECKED_ELEMENTS = "header, h1, form, #waterfall, .title, .list, .entry, #minutes"
+LONG_ROUTE = "POST /api/v2/organizations/{organization_id}/projects/{project_id}/invoices/{id}"
+# Expands all rows, and lists the text that extends beyond the box of one of its ancestors. A log
+# row's attributes and process are exempt, because its details repeat them.
+FIND_CUT_TEXT_JS = """(() => {
+    document.querySelectorAll("details").forEach((node) => { node.open = true; });
+    const cut = [];
+    const texts = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT);
+    const exempt = "option, .skip, .axis, nav, #service, .event > summary :is(.words, .who)";
+    while (texts.nextNode()) {
+        const text = texts.currentNode;
+        if (!text.data.trim() || !text.parentElement.checkVisibility()) continue;
+        if (text.parentElement.closest(exempt)) continue;
+        const range = document.createRange();
+        range.selectNode(text);
+        const { left, right } = range.getBoundingClientRect();
+        for (let node = text.parentElement; node; node = node.parentElement) {
+            const box = node.getBoundingClientRect();
+            if (left < box.left - 1 || right > box.right + 4) cut.push(text.data.slice(0, 40));
+        }
+    }
+    return [...new Set(cut)];
+})()"""
 
 
 @pytest.mark.slow
@@ -60,4 +83,49 @@ def test_layout_never_overflows_the_window(chromium: Browser) -> None:
                         .map((node) => node.id || node.className || node.tagName)"""
                 )
                 assert (width, clipped) == (width, [])
+            assert page.errors == []
+
+
+def write_long_values(history):
+    sender = "billing-reconciliation-service:1234567"
+    path = "/api/v2/organizations/nordwind-logistik/projects/5f0c1c9e-77aa/invoices/2027-000045678"
+    message = "invoice 2027-000045678 exceeds the limit of 123,456,700.00 EUR of nordwind-logistik"
+    request = build_span(
+        "a",
+        name=LONG_ROUTE,
+        kind="server",
+        sender=sender,
+        status="error",
+        message=message,
+        end=NOW_NS + 3599 * 10**9,
+        attributes={"url.path": path, "http.response.status_code": 503},
+    )
+    step = build_span("b", "a", name="billing.invoice.reconcile.with_the_general_ledger")
+    spans = [(f"t{number}", span) for number in range(3) for span in (request, step)]
+    log = build_log(body=message, trace_id="t0", span_id="b", sender=sender, severity=17)
+    metric = {"from": sender, "about": "", "attributes": {"http.route": LONG_ROUTE}}
+    energy = {"name": "billing.meter.energy.delivered", "kind": "gauge", "unit": "Wh"}
+    latency = {"name": "http.server.request.duration", "kind": "histogram", "unit": "s"}
+    series = [
+        Series(metric | energy | {"value": 123_456_700}, 1.0),
+        Series(metric | latency | {"count": 10**9, "p50": 0.1234, "p95": 12.34, "max": 3599}, 1.0),
+    ]
+    history.write(spans, [log], Worker("1", sender, 0, dropped=123_456), series)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("width", [320, 390, 1400])
+def test_no_value_is_cut_off(chromium: Browser, width: int) -> None:
+    with ReceivedPage(Address("127.0.0.1", 0)) as received:
+        write_long_values(received.history)
+        with chromium.page(f"{received.url}#trace=t0", width=width) as page:
+            wait_for_text(page, "#route-list", "invoices")
+            page.write("#search-text", "limit")
+            wait_for_text(page, "#search-status", "found")
+            page.wait("document.querySelector('#waterfall .span')")
+            page.wait("document.querySelector('#metric-list details').open = true")
+            page.wait("document.querySelector('#metric-list tbody tr')")
+            for view in ("#requests", "#events", "#metrics"):
+                page.click(f"nav a[href='{view}']")
+                assert (view, page.do(FIND_CUT_TEXT_JS)) == (view, [])
             assert page.errors == []

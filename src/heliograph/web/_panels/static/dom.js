@@ -29,13 +29,9 @@ export function prose(text) {
   return text.split("`").map((part, index) => (index % 2 ? h("code", {}, part) : part));
 }
 
-/** Renders a name such as `GET /api/projects/{id}/bills`. If it doesn't fit, the start of its path is elided, since routes differ at the end. */
+/** Renders a name such as `GET /api/projects/{id}/bills`, which wraps before a slash if it doesn't fit. */
 export function routeName(name) {
-  const [, method, path] = /^([A-Z]+ )(.+)$/s.exec(name) ?? [];
-  if (!path) return h("span", { class: "what" }, name);
-  const tail = h("span", {}, h("bdi", { dir: "ltr" }, path));
-  tail.style.maxWidth = `calc(100% - ${method.length * 0.75}em)`;
-  return h("span", { class: "what route", title: name }, method, tail);
+  return h("span", { class: "what" }, name.split(/(?=\/)/).map((part) => [h("wbr"), part]));
 }
 
 /** Resolves a path relative to the page, without any credentials in the page's URL, which `fetch` would reject. */

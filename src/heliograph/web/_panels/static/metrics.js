@@ -2,7 +2,7 @@
 // The metrics panel. Each metric expands to its time series and their latest values.
 
 import { arrange, at, h, ElementCache, say, walkable } from "./dom.js";
-import { measured, plain, plural, short } from "./format.js";
+import { measured, plain, plural } from "./format.js";
 import { Spark } from "./spark.js";
 
 const MAX_SERIES = 60;
@@ -67,7 +67,7 @@ class Series {
     this.element = h(
       "tr",
       {},
-      h("td", { class: "who", title: series.from }, short(series.from)),
+      h("td", { class: "who" }, series.from),
       h("td", { class: "words" }, words, this.scope),
       h("td", { class: "trend" }, this.spark.element),
       this.value,
