@@ -18,6 +18,7 @@ from heliograph._util.formatting import format_duration
 lazy from heliograph.web._history import History
 lazy from heliograph.web._history.database import FILE_NAME
 lazy from heliograph.web._history.search import skip_remaining_logs
+lazy from heliograph.web._history.shared_traces import trace_id_of
 lazy from heliograph.web._page.settings import find_data_directories
 lazy from heliograph.web._panels.stack_traces import without_folded_frames
 
@@ -152,9 +153,10 @@ def _search_history(
         cursor = page["rest"]
         if not failed:
             # A record may have the ID of a trace that is unsampled, unfinished or evicted.
-            stored_ids = {summary["id"] for summary in page["traces"]}
+            stored_ids = {trace_id_of(summary["id"]) for summary in page["traces"]}
             for _, log in page["logs"]:
                 if log["trace"] not in stored_ids:
+                    del log["rank"]  # only the page ranks its results
                     matches.results.append(_Result("log", log))
                     log_count += 1
         if cursor is not None and log_count >= limit:
@@ -170,11 +172,12 @@ def _search_history(
             failed_spans = [span for span in trace["spans"] if span["status"] == "error"]
             request = {
                 **summary,
+                "id": trace_id_of(summary["id"]),
                 "failed": failed_spans,
                 "logs": trace["logs"],
                 "log_count": trace["log_count"],
             }
-            del request["exact"]  # only the page ranks its results
+            del request["rank"]
             matches.results.append(_Result("request", request))
 
 

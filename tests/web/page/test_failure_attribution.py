@@ -89,7 +89,6 @@ def displayed_failure(history):
         ([request()], ("503", "", False)),
         ([HANDLED, request("ValueError: no")], ("ValueError: no", "order", False)),
         ([HANDLED, CALL, request()], ("502", "", True)),
-        ([HANDLED, DOWNSTREAM, CALL, request()], ("KeyError: sku", "stock", True)),
         ([QUERY, CALL, request()], ("502", "", True)),
         ([request("TimeoutError: "), OUTLASTING], ("TimeoutError: ", "order", False)),
         ([request("KeyError: a"), JOB], ("KeyError: a", "order", False)),
@@ -126,6 +125,16 @@ def test_own_exception_is_the_cause_and_the_last_error_is_a_guess(
     for batch in [items] if in_one_batch else [[item] for item in items]:
         write(history, batch)
     assert displayed_failure(history) == expected
+
+
+def test_downstream_failure_is_its_own_group_and_part_of_the_callers_trace(history):
+    write(history, [DOWNSTREAM, CALL, request()])
+    groups = history.latest(0, LIMITS)["overview"]["troubles"]
+    assert {(group["name"], group["failure"]) for group in groups} == {
+        ("order", "502"),
+        ("stock", "KeyError: sku"),
+    }
+    assert [span["name"] for span in history.trace("t")["spans"]] == ["order", "call", "stock"]
 
 
 @pytest.mark.medium

@@ -94,7 +94,7 @@ def test_handled_error_is_listed_without_failing_the_request(
 
 
 @pytest.mark.parametrize(("kind", "count"), [("server", 0), ("consumer", 1)])
-def test_failed_job_fails_the_request_but_a_failed_call_does_not(
+def test_nested_job_fails_the_request_but_a_nested_request_span_does_not(
     write: Write, kind: str, count: int
 ) -> None:
     assert (
@@ -110,30 +110,14 @@ def remote_request(name: str, start: int, end: int, **overrides: Any) -> dict[st
     )
 
 
-@pytest.mark.parametrize(("status", "count"), [("unset", 0), ("error", 1)])
-def test_first_service_determines_the_outcome_behind_a_caller(
-    write: Write, status: str, count: int
-) -> None:
+@pytest.mark.parametrize(("status", "count"), [("unset", 1), ("error", 2)])
+def test_each_service_has_its_own_outcome(write: Write, status: str, count: int) -> None:
     inner = remote_request("GET /stock", 2, 4, sender="stock:2", status="error")
     history = write(inner, remote_request("GET /a", 0, 9, status=status))
     assert count_failures(history) == count
-    assert [(route["name"], route["under"]) for route in history.routes()] == [("GET /a", 9)]
-
-
-@pytest.mark.parametrize(("start", "sender"), [(2, "shop:2"), (20, "stock:2")])
-def test_shared_trace_is_named_after_its_failed_request(
-    write: Write, start: int, sender: str
-) -> None:
-    attributes = {"http.target": "/b", "http.status_code": 500}
-    failed = remote_request(
-        "GET /b", start, start + 2, sender=sender, status="error", attributes=attributes
-    )
-    history = write(remote_request("GET /a", 0, 9), failed, remote_request("GET /c", 30, 90))
-    assert count_failures(history) == 1
-    assert [route["name"] for route in history.routes()] == ["GET /b"]
-    (listed,) = history.latest(0, LIMITS)["traces"]
-    assert (listed["about"], listed["from"]) == ("/b 500", sender)
-    assert (history.trace("t") or {})["name"] == "GET /b"
+    assert [(route["name"], route["under"]) for route in history.routes({"service": "shop"})] == [
+        ("GET /a", 9)
+    ]
 
 
 def test_different_statuses_are_separate_groups(tmp_path: Path) -> None:

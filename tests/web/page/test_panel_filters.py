@@ -9,6 +9,7 @@ from heliograph.apps.collect._page import ReceivedPage
 from heliograph.apps.collect._receiver import Address
 from heliograph.web._history import Series
 from tests.support.history_samples import build_log, build_span, build_worker
+from tests.web.page.layout_checks import wait_for_text
 
 pytestmark = pytest.mark.slow
 
@@ -67,6 +68,33 @@ def test_changing_a_request_filter_repeats_the_search(chromium, received):
         page.choose("#filters select", "shop")
 
         page.wait("document.querySelector('#search-status').textContent.startsWith('1 trace')")
+
+
+def test_filter_closes_another_services_trace_and_the_search_names_it(chromium, received):
+    write_request_per_service(received)
+    with chromium.page(f"{received.url}#trace=billing") as page:
+        page.wait("document.querySelector('#filters select')")
+        wait_for_text(page, "#waterfall", "from billing:1")
+
+        page.choose("#filters select", "shop")
+        wait_for_text(page, "#waterfall", "from shop:1")
+        assert page.do("location.hash") == "#requests"
+
+        page.write("#search-text", "billing")
+        wait_for_text(page, "#search-status", "0 log events found (filtered by service=shop)")
+
+
+def test_routes_follow_the_headline_although_their_refresh_is_throttled(chromium, received):
+    write_request_per_service(received)
+    with chromium.page(received.url) as page:
+        wait_for_text(page, "#route-list", "GET /orders")
+        page.do("performance.now = () => 0")  # the throttle's delay never ends
+
+        failed = build_span("a", name="GET /cart", kind="server", status="error")
+        received.history.write([("t", failed)], [], build_worker())
+
+        wait_for_text(page, "#overview-title", "1 of 3 requests failed")
+        wait_for_text(page, "#route-list", "GET /cart")
 
 
 def test_panel_is_refreshed_within_a_minute_of_a_slow_response(chromium, received):

@@ -57,6 +57,24 @@ def test_whole_word_match_is_found_behind_a_full_list_of_longer_words(chromium, 
         assert page.do("location.hash") == "#trace=wanted"
 
 
+# With 450 of them, the other matches fill the list before the server reaches the wanted one.
+@pytest.mark.parametrize("newer_count", [1, 450])
+def test_match_in_the_path_ranks_above_a_client_port(chromium, received, newer_count):
+    lines = {"wanted": '127.0.0.1:50000 - "GET /orders/45678 HTTP/1.1" 200'}
+    lines |= {f"t{n}": '127.0.0.1:45678 - "GET /orders/3 HTTP/1.1" 200' for n in range(newer_count)}
+    write_orders(received.history, dict.fromkeys(lines, 3) | {"wanted": 45678})
+    logs = [
+        build_log(body=line, trace_id=trace_id, time=NOW_NS + index * 10**9)
+        for index, (trace_id, line) in enumerate(lines.items())
+    ]
+    received.history.write([], logs, build_worker())
+    with chromium.page(received.url) as page:
+        wait_for_text(page, "#waterfall", "/orders/")
+        page.write("#search-text", "#45678")
+        wait_for_text(page, "#waterfall .whole", "/orders/45678 200")
+        wait_for_text(page, "#event-list .what", "/orders/45678")
+
+
 def test_search_without_matches_closes_the_open_request(chromium, received):
     write_orders(received.history, {"t1": 4711})
     with chromium.page(f"{received.url}#trace=t1") as page:

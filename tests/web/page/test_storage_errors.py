@@ -81,14 +81,14 @@ def test_open_page_shows_a_storage_error_until_it_is_resolved(
         file, received.history._file = received.history._file, tmp_path  # not a valid database
         page.wait(text_is_visible("#error-banner", "The live page is off: "))
         assert page.text("#stream").startswith("off since ")
-        assert "nothing dropped" not in page.text("header")
+        assert page.do("document.querySelector('#recording-status').hidden")
         assert_no_overflow(page)
 
         received.history._file = file
         received.history.write([("t2", build_span("a", status="error"))], [], build_worker())
         page.wait("document.querySelector('#trouble-list').innerText.includes('2×')")
         assert page.do("document.querySelector('#error-banner').hidden")
-        assert "nothing dropped" in page.text("header")
+        assert not page.do("document.querySelector('#recording-status').hidden")
         # The keyboard focus stays in the list, although its row was replaced.
         assert page.do("document.activeElement.closest('#trouble-list') !== null")
 
@@ -96,4 +96,3 @@ def test_open_page_shows_a_storage_error_until_it_is_resolved(
         page.wait(
             text_is_visible("#error-banner", "New requests aren't being recorded: the disk is full")
         )
-        page.wait("!document.querySelector('header').innerText.includes('nothing dropped')")

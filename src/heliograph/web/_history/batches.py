@@ -6,7 +6,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from heliograph.web._history.deploys import count_requests
 from heliograph.web._history.failure_attribution import adopt_logged_exception, attribute_failure
@@ -14,6 +14,7 @@ from heliograph.web._history.logged_exceptions import ERROR_SEVERITY, LogRow, pu
 from heliograph.web._history.outcomes import put_outcomes
 from heliograph.web._history.packing import as_json, pack_spans
 from heliograph.web._history.request_fields import fields_of, is_request, named_values
+from heliograph.web._history.shared_traces import key_of_span, split_trace
 from heliograph.web._history.summaries import summarize
 from heliograph.web._history.worker import Worker
 from heliograph.web._panels.display_data import series_key
@@ -84,8 +85,21 @@ class Batch:
         )
 
 
+class _RequestRows(NamedTuple):
+    """The spans that a batch has for one request, and the values that are stored for them."""
+
+    spans: list[dict[str, Any]]
+    summary: dict[str, Any]
+    packed: bytes
+    fields: dict[str, str]
+    span_fields: set[tuple[str, str]]
+
+
 class EncodedBatch:
     """The rows of a batch. They are built in advance, so that the write lock is held briefly.
+
+    Only the rows of shared traces have to be built again under the lock, because their keys depend
+    on what is stored.
 
     Args:
         batch: The items, which must already be redacted.
@@ -95,28 +109,26 @@ class EncodedBatch:
 
     def __init__(self, batch: Batch, fields: Collection[str], slow: float) -> None:
         self._slow_ns = int(slow * 1e9)
+        self._fields = fields
         self._traces: dict[str, list[dict[str, Any]]] = {}
         for trace_id, span in batch.spans:
             self._traces.setdefault(trace_id, []).append(span)
-        traces = self._traces.items()
-        self._summaries = [summarize(trace_id, spans) for trace_id, spans in traces]
-        self._span_rows = [(trace_id, pack_spans(spans)) for trace_id, spans in traces]
-        self._field_rows = [
-            (trace_id, name, value)
-            for trace_id, spans in traces
-            for name, value in fields_of(spans, fields).items()
-        ]
-        self._span_field_rows = [
-            (trace_id, name, value)
-            for trace_id, spans in traces
-            for name, value in named_values(spans, fields)
-        ]
+        self._requests = {key: self._encode(key, spans) for key, spans in self._traces.items()}
         self._log_rows = [LogRow.from_record(record) for record in batch.logs]
         self._series = batch.series
 
-    def has_request(self, trace_id: str) -> bool:
-        """Return whether the batch contains a request span of a trace."""
-        return any(map(is_request, self._traces.get(trace_id, ())))
+    def _encode(self, key: str, spans: list[dict[str, Any]]) -> _RequestRows:
+        return _RequestRows(
+            spans,
+            summarize(key, spans),
+            pack_spans(spans),
+            fields_of(spans, self._fields),
+            named_values(spans, self._fields),
+        )
+
+    def has_request(self, key: str) -> bool:
+        """Return whether the stored batch contains a request's own span."""
+        return key in self._requests and any(map(is_request, self._requests[key].spans))
 
     def store(self, connection: sqlite3.Connection, worker: Worker, now: int) -> int:
         """Write the rows and the worker's state in the open transaction.
@@ -126,28 +138,53 @@ class EncodedBatch:
         """
         connection.execute("UPDATE state SET number = max(number + 1, ?)", (now,))
         ((changed,),) = connection.execute("SELECT number FROM state")
-        self._store_traces(connection, changed)
-        put_logs(connection, self._log_rows, changed)
+        new_spans = self._split_shared_traces(connection)
+        self._store_requests(connection, changed)
+        logs = [
+            row._replace(key=key_of_span(connection, row.key, row.span_id)) if row.key else row
+            for row in self._log_rows
+        ]
+        put_logs(connection, logs, changed)
         self._store_series(connection, changed, now)
         connection.execute(_PUT_WORKER, {**asdict(worker), "seen": now})
-        count_requests(connection, worker, self._traces, now)
+        count_requests(connection, worker, new_spans, now)
         # This comes last so that a deploy's counts don't depend on when a log record arrives.
-        for trace_id in self._traces_with_errors():
-            adopt_logged_exception(connection, trace_id)
+        for key in self._requests_with_errors(logs):
+            adopt_logged_exception(connection, key)
         return int(changed)
 
-    def _store_traces(self, connection: sqlite3.Connection, changed: int) -> None:
-        common = {"changed": changed, "slow": self._slow_ns}
-        connection.executemany(_PUT_TRACE, [summary | common for summary in self._summaries])
-        put_outcomes(connection, self._traces, changed)
+    def _split_shared_traces(
+        self, connection: sqlite3.Connection
+    ) -> dict[str, list[dict[str, Any]]]:
+        """Encode shared traces again, by request. Return the spans that are new, by key."""
+        new_spans = dict(self._traces)
         for trace_id, spans in self._traces.items():
-            attribute_failure(connection, trace_id, spans)
-        connection.executemany("INSERT INTO spans (trace, data) VALUES (?, ?)", self._span_rows)
+            if groups := split_trace(connection, trace_id, spans):
+                del self._requests[trace_id], new_spans[trace_id]
+                new_ids = {span["id"] for span in spans}
+                for key, group in groups.items():
+                    self._requests[key] = self._encode(key, group)
+                    new_spans[key] = [span for span in group if span["id"] in new_ids]
+        return new_spans
+
+    def _store_requests(self, connection: sqlite3.Connection, changed: int) -> None:
+        requests = self._requests.items()
+        common = {"changed": changed, "slow": self._slow_ns}
+        connection.executemany(_PUT_TRACE, [rows.summary | common for _, rows in requests])
+        put_outcomes(connection, {key: rows.spans for key, rows in requests}, changed)
+        for key, rows in requests:
+            attribute_failure(connection, key, rows.spans)
         connection.executemany(
-            "INSERT OR REPLACE INTO request_field VALUES (?, ?, ?)", self._field_rows
+            "INSERT INTO spans (trace, data) VALUES (?, ?)",
+            [(key, rows.packed) for key, rows in requests],
         )
         connection.executemany(
-            "INSERT OR IGNORE INTO span_field VALUES (?, ?, ?)", self._span_field_rows
+            "INSERT OR REPLACE INTO request_field VALUES (?, ?, ?)",
+            [(key, *field) for key, rows in requests for field in rows.fields.items()],
+        )
+        connection.executemany(
+            "INSERT OR IGNORE INTO span_field VALUES (?, ?, ?)",
+            [(key, *field) for key, rows in requests for field in rows.span_fields],
         )
 
     def _store_series(self, connection: sqlite3.Connection, changed: int, now: int) -> None:
@@ -157,10 +194,7 @@ class EncodedBatch:
             connection.execute(_PUT_SERIES, (key, changed, series.data["name"], data))
             connection.execute(_PUT_SAMPLE, (now, series.value, key))
 
-    def _traces_with_errors(self) -> set[str]:
-        """Return the IDs of the traces that have a failed span or an error log in this batch."""
-        trace_ids = {summary["id"] for summary in self._summaries if summary["errors"]}
-        for row in self._log_rows:
-            if row.trace_id and row.severity >= ERROR_SEVERITY:
-                trace_ids.add(row.trace_id)
-        return trace_ids
+    def _requests_with_errors(self, logs: list[LogRow]) -> set[str]:
+        """Return the keys of the requests that have a failed span or an error log in this batch."""
+        keys = {key for key, rows in self._requests.items() if rows.summary["errors"]}
+        return keys | {row.key for row in logs if row.key and row.severity >= ERROR_SEVERITY}

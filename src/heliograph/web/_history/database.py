@@ -33,9 +33,11 @@ _MIN_FREE_BYTES: Final = 2**20
 # Several releases share these tables, so their names can't change. The less obvious ones are:
 #
 #   state           The database's random ID (`run`) and the latest change `number`.
-#   trace           One summary per trace. `changed` is a change number, `rooted` is whether the
-#                   root span has arrived, and `kept` marks a failed or slow trace. `about` holds
-#                   the request's path and status.
+#   trace           One summary per request. Its `id` and every `trace` column hold a key; see
+#                   `shared_traces`. `changed` is a change number, `rooted` is whether it has the
+#                   root span, and `kept` marks a failed or slow request. `about` holds the
+#                   request's path and status.
+#   request_span    The key of each span in a shared trace. `caller` is a request span's parent.
 #   spans           One row of packed spans per trace and batch.
 #   span_field      Every value of the attributes in `Page.fields`. `request_field` only has one.
 #   verdict         The request span that determines a trace's outcome; see `outcomes`.
@@ -142,11 +144,18 @@ CREATE TABLE IF NOT EXISTS span_field (
 ) WITHOUT ROWID;
 CREATE TRIGGER IF NOT EXISTS forget_span_fields AFTER DELETE ON trace
     BEGIN DELETE FROM span_field WHERE trace = old.id; END;
+CREATE TABLE IF NOT EXISTS request_span (
+    request TEXT NOT NULL, span TEXT NOT NULL, caller TEXT, PRIMARY KEY (request, span)
+) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS request_span_span ON request_span (span);
+CREATE INDEX IF NOT EXISTS request_span_caller ON request_span (caller) WHERE caller IS NOT NULL;
+CREATE TRIGGER IF NOT EXISTS forget_request_spans AFTER DELETE ON trace
+    BEGIN DELETE FROM request_span WHERE request = old.id; END;
 """
-_HAS_LATEST_SCHEMA: Final = (
-    "SELECT count(*) = 5 FROM sqlite_master"
-    " WHERE name IN ('verdict', 'logged_exception', 'failure_source', 'eviction', 'span_field')"
-)
+_HAS_LATEST_SCHEMA: Final = """
+SELECT count(*) = 6 FROM sqlite_master WHERE name IN (
+    'verdict', 'logged_exception', 'failure_source', 'eviction', 'span_field', 'request_span'
+)"""
 
 
 @contextmanager

@@ -127,7 +127,7 @@ def _rank_errors(errors: Iterable[_SpanError], request: _Interval | None) -> lis
         if _Interval(error.start, error.end) == request:
             candidates.append(error)
         else:
-            # The requests that this one makes to other services are just steps within it.
+            # A request span that is nested in this one is just a step within it.
             candidates.append(error._replace(on_request=False))
 
     def priority(error: _SpanError) -> tuple[bool, bool, bool, int]:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The trace, log and metric store behind the live page. Every worker writes to it and can query it.
 
-The spans of a trace are stored together because they are read together, and a summary row per
-trace serves the lists. Each write gets an increasing change number, which is the time in
+The spans of a request are stored together because they are read together, and a summary row per
+request serves the lists. Each write gets an increasing change number, which is the time in
 milliseconds or slightly more. The page polls for changes after the last number it has seen.
 """
 
@@ -30,7 +30,8 @@ from heliograph.web._history.pruning import RETENTION_MS, evicted_until, prune
 from heliograph.web._history.regressions import changes
 from heliograph.web._history.request_fields import apply_filter, choices
 from heliograph.web._history.route_statistics import route_statistics
-from heliograph.web._history.search import has_whole_words, search
+from heliograph.web._history.search import Rank, search
+from heliograph.web._history.shared_traces import IS_FRAGMENT, resolve_link
 from heliograph.web._history.stored_traces import (
     cache_displayed_spans,
     find_large_failures,
@@ -47,8 +48,6 @@ _MIN_PAGES: Final = 256
 _MAX_SERIES_PER_METRIC: Final = 100
 _MAX_RECEIVED_SPANS: Final = 20_000
 """How many received spans are remembered at least, in case their exporter retries them."""
-# A shorter prefix of a trace ID would often match an order number by chance.
-_MIN_ID_PREFIX_LENGTH: Final = 8
 _WORKER_COLUMNS: Final = ("id", "name", "since", "seen", "ended", "taken", "dropped")
 
 
@@ -247,8 +246,10 @@ class History:
             apply_filter(connection, only)
             connection.execute("BEGIN")  # read from a consistent snapshot
             ((number, run),) = connection.execute("SELECT number, run FROM state")
-            traces = load_summaries(connection, f"{IS_LISTED} AND {newest}", since, most["traces"])
-            kept = load_summaries(connection, f"kept AND {newest}", since, most["kept"])
+            # An open page wouldn't learn that a fragment has been moved, so it isn't listed.
+            recent = f"NOT {IS_FRAGMENT} AND {newest}"
+            traces = load_summaries(connection, f"{IS_LISTED} AND {recent}", since, most["traces"])
+            kept = load_summaries(connection, f"kept AND {recent}", since, most["kept"])
             logs = _load_new_logs(connection, since, most["logs"], is_filtered=bool(only))
             series = connection.execute(
                 f"SELECT key, data FROM series WHERE {newest}", (since, most["series"])
@@ -273,10 +274,14 @@ class History:
                 "workers": [dict(zip(_WORKER_COLUMNS, row, strict=True)) for row in workers],
             }
 
-    def trace(self, trace_id: str) -> dict[str, Any] | None:
-        """Return a trace with its spans and log records, or None if it is not stored."""
+    def trace(self, link: str) -> dict[str, Any] | None:
+        """Return a request with its spans and log records, or None if it is not stored.
+
+        `link` is a trace ID, optionally followed by a dot and the ID of one of the request's spans.
+        """
         with connected(self.file) as connection:
-            return load_trace(connection, trace_id)
+            key = resolve_link(connection, link)
+            return None if key is None else load_trace(connection, key)
 
     def in_common(self, trace_id: str) -> list[dict[str, Any]]:
         """Return attribute values that are typical of requests with the same failure."""
@@ -348,57 +353,42 @@ class History:
         begin: str = "",
         most: int = 100,
         seconds: float = 0.5,
-        whole_words: bool = False,
+        min_rank: int = Rank.PARTIAL,
         only: Mapping[str, str] = _NO_FILTER,
     ) -> dict[str, Any]:
-        """Return the traces and log records that contain every word of a query, newest first.
+        """Return the requests and log records that contain every word of a query, newest first.
 
-        The words may be in any of a trace's spans and log records. A trace also matches by its ID,
-        or the start of it. `exact` marks the traces that match by ID or by whole words.
+        The words may be in any of a request's spans and log records. A request also matches by its
+        trace ID, or the start of it. Each result has a `rank`, which is a value of `Rank`.
 
         Args:
             text: The query.
             begin: The `rest` cursor of a previous result, to continue that search.
             most: The maximum number of matches among spans, and among log records.
             seconds: The time limit. An incomplete search returns a cursor in `rest`.
-            whole_words: Whether to skip matches within longer words.
+            min_rank: The lowest rank to return.
             only: Field values that requests must match.
         """
         with connected(self.file) as connection:
             apply_filter(connection, only)
             matches = search(
-                connection, text, cursor=begin, limit=most, timeout=seconds, whole_words=whole_words
+                connection, text, cursor=begin, limit=most, timeout=seconds, min_rank=min_rank
             )
             logs = [
-                (row_id, unpack_log(data))
-                for row_id in matches.logs
+                (row_id, {**unpack_log(data), "rank": rank})
+                for row_id, rank in matches.logs.items()
                 for (data,) in connection.execute("SELECT data FROM log WHERE id = ?", (row_id,))
             ]
-            matching_ids = _match_trace_ids(connection, text, most)
             traces = [
-                {
-                    **summary,
-                    "exact": trace_id in matching_ids
-                    or has_whole_words(connection, trace_id, text),
-                }
-                for trace_id in dict.fromkeys((*matching_ids, *matches.traces))
-                for summary in load_summaries(connection, "id = ?", trace_id)
+                {**summary, "rank": rank}
+                for key, rank in matches.requests.items()
+                for summary in load_summaries(connection, "id = ?", key)
             ]
         return {"traces": traces, "logs": logs, "rest": matches.rest}
 
 
 def _now_ms() -> int:
     return time.time_ns() // 1_000_000
-
-
-def _match_trace_ids(connection: sqlite3.Connection, text: str, limit: int) -> list[str]:
-    """Return the IDs that equal a query, or that start with it if it is long enough."""
-    first = text.strip().strip('"').lower()
-    last = f"{first}g" if len(first) >= _MIN_ID_PREFIX_LENGTH else first  # "g" follows hex digits
-    rows = connection.execute(
-        "SELECT id FROM trace WHERE id BETWEEN ? AND ? LIMIT ?", (first, last, limit)
-    )
-    return [trace_id for (trace_id,) in rows]
 
 
 def _load_new_logs(

@@ -34,14 +34,16 @@ class LogRow(NamedTuple):
     """A log record in the form in which it is stored."""
 
     severity: int
-    trace_id: str | None
+    key: str | None  # that of its request; see `shared_traces`
+    span_id: str | None
     packed: str
     exception: LoggedException | None
 
     @classmethod
     def from_record(cls, record: Mapping[str, Any]) -> LogRow:
         """Encode a log record in the format of `_panels.display_data`."""
-        return cls(record["severity"], record["trace"], pack_log(record), _find_exception(record))
+        exception = _find_exception(record)
+        return cls(record["severity"], record["trace"], record["span"], pack_log(record), exception)
 
 
 def _find_exception(record: Mapping[str, Any]) -> LoggedException | None:
@@ -61,12 +63,12 @@ def put_logs(connection: sqlite3.Connection, rows: Iterable[LogRow], changed: in
     for row in rows:
         inserted = connection.execute(
             "INSERT INTO log (changed, severity, trace, data) VALUES (?, ?, ?, ?)",
-            (changed, row.severity, row.trace_id, row.packed),
+            (changed, row.severity, row.key, row.packed),
         )
         if row.exception is not None:
             connection.execute(
                 "INSERT OR REPLACE INTO logged_exception VALUES (?, ?, ?, ?, ?, ?, ?)",
-                (inserted.lastrowid, changed, row.trace_id, *row.exception),
+                (inserted.lastrowid, changed, row.key, *row.exception),
             )
             # An open page may already list the request, and has to fetch it again.
-            connection.execute("UPDATE trace SET changed = ? WHERE id = ?", (changed, row.trace_id))
+            connection.execute("UPDATE trace SET changed = ? WHERE id = ?", (changed, row.key))

@@ -39,9 +39,9 @@ _CLIENT_CALL_ATTRIBUTES: Final = (*_DATABASE_ATTRIBUTES, *METHOD_ATTRIBUTES)
 _MAX_DESCRIPTION_LENGTH: Final = 200
 _MAX_TARGET_LENGTH: Final = _MAX_DESCRIPTION_LENGTH - len(" 404")
 
-# Standalone calls have negative weights, and requests have the others. A failed job outweighs the
-# request that enqueued it, because the job is not listed separately, unless the root span has a
-# failure of its own. These numbers are stored.
+# Standalone calls have negative weights, and requests have the others. A failed job that runs
+# directly within a request is not listed separately, so it outweighs the request, unless the root
+# span has a failure of its own. These numbers are stored.
 _WEIGHT_REDIS_COMMAND: Final = -2
 _WEIGHT_STANDALONE_CALL: Final = -1
 _WEIGHT_NON_ROOT: Final = 0
@@ -125,37 +125,19 @@ IS_WEBSOCKET: Final = "EXISTS (SELECT 1 FROM background WHERE trace = id AND web
 # In the upsert, `excluded` is the new span, and unqualified columns are those of the stored one.
 _NEW_SPAN_OUTRANKS_STORED: Final = """CASE
     WHEN excluded.weight != weight THEN excluded.weight > weight
-    -- Behind an instrumented caller, all requests have the same weight. One that starts during a
-    -- request to another service is a downstream call, and loses.
-    WHEN excluded.service != service AND excluded.began - began BETWEEN 0 AND took THEN 0
-    WHEN excluded.service != service AND began - excluded.began BETWEEN 0 AND excluded.took THEN 1
-    -- Otherwise, the first failed request wins, or else the first request.
     WHEN excluded.failed != failed THEN excluded.failed
     ELSE excluded.began < began
 END"""
 _PUT_OUTCOME: Final = f"""
-INSERT INTO verdict VALUES (
-    :trace, :weight, :failed, :began, :took, :service, :failed_name, :failed_about, :failed_sender
-)
+INSERT INTO verdict (trace, weight, failed, began, took, service)
+VALUES (:trace, :weight, :failed, :began, :took, :service)
 ON CONFLICT (trace) DO UPDATE SET
     weight = excluded.weight,
     failed = excluded.failed,
     began = excluded.began,
     took = excluded.took,
-    service = excluded.service,
-    failed_name = excluded.failed_name,
-    failed_about = excluded.failed_about,
-    failed_sender = excluded.failed_sender
+    service = excluded.service
 WHERE {_NEW_SPAN_OUTRANKS_STORED}
-"""
-# A trace is named after its first request. If a later one failed, attribute it to that route.
-_RENAME_AFTER_FAILED_REQUEST: Final = f"""
-UPDATE trace
-SET (name, about, sender) = (
-    SELECT failed_name, failed_about, failed_sender FROM verdict WHERE trace = id
-)
-WHERE changed = ? AND errors > 0 AND NOT rooted
-    AND EXISTS (SELECT 1 FROM verdict WHERE trace = id AND failed AND weight = {_WEIGHT_NON_ROOT})
 """
 # An idle worker waits for its next job in a blocking Redis command, which is not a slow request.
 _UNMARK_SLOW_POLLS: Final = f"""
@@ -184,7 +166,6 @@ def put_outcomes(
         for span in _select_outcome_spans(spans)
     ]
     connection.executemany(_PUT_OUTCOME, rows)
-    connection.execute(_RENAME_AFTER_FAILED_REQUEST, (changed,))
     connection.execute(_UNMARK_SLOW_POLLS, (changed,))
 
 
@@ -221,17 +202,13 @@ def _select_outcome_spans(spans: Sequence[_Span]) -> list[_Span]:
 
 def _build_outcome_row(trace_id: str, span: _Span) -> dict[str, object]:
     """Return the parameters of `_PUT_OUTCOME`."""
-    failed = span["status"] == "error"
     return {
         "trace": trace_id,
         "weight": _weight_of(span),
-        "failed": failed,
+        "failed": span["status"] == "error",
         "began": span["start"],
         "took": span["took"],
         "service": _service_of(span),
-        "failed_name": span["name"] if failed else None,
-        "failed_about": describe_request(span["attributes"]) if failed else None,
-        "failed_sender": span["from"] if failed else None,
     }
 
 

@@ -10,6 +10,7 @@ from typing import Any, Final
 from heliograph.web._history.logged_exceptions import ERROR_SEVERITY, LOGGED_FAILURE
 from heliograph.web._history.outcomes import FAILED, IS_POSSIBLE_CAUSE
 from heliograph.web._history.packing import as_json, expand_outline, outline_spans, unpack_log
+from heliograph.web._history.shared_traces import KEY_AND_DOWNSTREAM, trace_id_of
 from heliograph.web._panels import display_data
 
 _MAX_LOGS_PER_TRACE: Final = 500
@@ -25,7 +26,7 @@ SELECT id, changed, name, errors, retries, count, kept, about, failure,
 FROM trace"""
 _SELECT_LOGS: Final = f"""
 SELECT data FROM log WHERE id IN (
-    SELECT id FROM log WHERE trace = ?
+    SELECT id FROM log WHERE trace IN {KEY_AND_DOWNSTREAM}
     ORDER BY severity >= {ERROR_SEVERITY} DESC, id DESC LIMIT {_MAX_LOGS_PER_TRACE}
 ) ORDER BY id"""
 # Failed traces with more spans than the page displays. Traces of more than 50,000 spans are
@@ -48,22 +49,24 @@ def load_summaries(
     return summaries
 
 
-def load_trace(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
-    """Return a trace with its spans and log records, or None if it is not stored.
+def load_trace(connection: sqlite3.Connection, key: str) -> dict[str, Any] | None:
+    """Return a request with its spans and log records, or None if it is not stored.
 
-    If there are too many records, `logs` has the errors and the latest others. `log_count` and
-    `last_log_id` cover all of them.
+    They include those of the requests and jobs that it has caused. If there are too many records,
+    `logs` has the errors and the latest others. `log_count` and `last_log_id` cover all of them.
     """
-    trace = _load_displayed_spans(connection, trace_id)
-    summaries = load_summaries(connection, "id = ?", trace_id)
+    trace = _load_displayed_spans(connection, key)
+    summaries = load_summaries(connection, "id = ?", key)
     if trace is None or not summaries:
         return None
-    for key in ("name", "about", "failure", "possible_cause", "logged"):
-        trace[key] = summaries[0][key]
+    for name in ("name", "about", "failure", "possible_cause", "logged"):
+        trace[name] = summaries[0][name]
+    parameters = {"key": key, "trace": trace_id_of(key)}
     trace["log_count"], trace["last_log_id"] = connection.execute(
-        "SELECT count(*), coalesce(max(id), 0) FROM log WHERE trace = ?", (trace_id,)
+        f"SELECT count(*), coalesce(max(id), 0) FROM log WHERE trace IN {KEY_AND_DOWNSTREAM}",
+        parameters,
     ).fetchone()
-    rows = connection.execute(_SELECT_LOGS, (trace_id,))
+    rows = connection.execute(_SELECT_LOGS, parameters)
     # Log records arrive in batches, one logger at a time, so they may be out of order.
     trace["logs"] = sorted((unpack_log(data) for (data,) in rows), key=lambda log: log["at"])
     return trace
@@ -88,17 +91,18 @@ def cache_displayed_spans(connection: sqlite3.Connection, trace_id: str, span_co
     )
 
 
-def _load_displayed_spans(connection: sqlite3.Connection, trace_id: str) -> dict[str, Any] | None:
-    """Load a trace with the spans that the page displays, or return None if it is not stored."""
+def _load_displayed_spans(connection: sqlite3.Connection, key: str) -> dict[str, Any] | None:
+    """Load a request with the spans that the page displays, or return None if it is not stored."""
+    parameters = {"key": key, "trace": trace_id_of(key)}
     cached = connection.execute(
-        "SELECT data FROM folded JOIN trace ON id = folded.trace"
-        " WHERE id = ? AND folded.count = trace.count",
-        (trace_id,),
+        "SELECT data FROM folded WHERE trace = :key"
+        f" AND count = (SELECT sum(count) FROM trace WHERE id IN {KEY_AND_DOWNSTREAM})",
+        parameters,
     ).fetchone()
     if cached is not None:
         return dict(json.loads(cached[0]))
     chunks = connection.execute(
-        "SELECT data FROM spans WHERE trace = ? ORDER BY id", (trace_id,)
+        f"SELECT data FROM spans WHERE trace IN {KEY_AND_DOWNSTREAM} ORDER BY id", parameters
     ).fetchall()
     spans = {span["id"]: span for (data,) in chunks for span in outline_spans(data)}
-    return display_data.trace(trace_id, spans.values(), expand_outline) if spans else None
+    return display_data.trace(key, spans.values(), expand_outline) if spans else None

@@ -15,6 +15,7 @@ from heliograph.web._history import History
 from heliograph.web._history.deploys import has_exited
 from heliograph.web._history.fingerprints import is_bare_status
 from heliograph.web._history.metric_sampler import MAX_SERIES_PER_WORKER
+from heliograph.web._history.search import Rank
 from heliograph.web._panels import versioned_file_routes
 from heliograph.web._panels.display_data import failed_code
 from heliograph.web._routes import HEADERS, Response, Route, Routes, WebRequest
@@ -31,6 +32,7 @@ _CLIENT_CAPACITIES: Final = {
 }
 _EMPTY_SEARCH_RESULT: Final[Mapping[str, Any]] = {"traces": [], "logs": [], "rest": None}
 _MAX_QUERY_LENGTH: Final = 200
+_RANK_BY_DIGIT: Final = {str(rank): rank for rank in Rank}
 _FILTER_PREFIX: Final = "only."
 # A live worker writes at least every 10 seconds, so after this long it counts as unresponsive.
 _UNRESPONSIVE_AFTER_MS: Final = 30_000
@@ -97,11 +99,9 @@ def page_routes(
     def search(request: WebRequest) -> Response:
         text = request.query.get("text", "")[:_MAX_QUERY_LENGTH].strip()
         cursor = request.query.get("rest", "")
-        whole_words = request.query.get("whole") == "true"
+        min_rank = _RANK_BY_DIGIT.get(request.query.get("rank", ""), Rank.PARTIAL)
         result = (
-            history.search(
-                text, begin=cursor, whole_words=whole_words, only=_parse_filters(request)
-            )
+            history.search(text, begin=cursor, min_rank=min_rank, only=_parse_filters(request))
             if text
             else _EMPTY_SEARCH_RESULT
         )

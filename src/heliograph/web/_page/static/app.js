@@ -2,7 +2,7 @@
 // Entry point of the live page: wires up the panels and polls the service for updates.
 
 import { at, say } from "./dom.js";
-import { minuteTime, plural } from "./format.js";
+import { minuteTime, plural, traceIdOf } from "./format.js";
 import { Instance } from "./instance.js";
 import { followHash, goTo, showPage } from "./pages.js";
 import { poll } from "./poll.js";
@@ -61,10 +61,13 @@ search = searchPanel(ask, (hadTraces) => {
 });
 const events = eventsPanel(store, { catalog, showTrace, searchResults: () => search.results?.logs ?? null });
 
-const routes = routesPanel(ask, { showTrace });
+const routes = routesPanel(store, ask, { showTrace });
 const changes = changesPanel(ask, { showTrace });
+// Whether the filters have changed since the last update.
+let hasNewFilters = false;
 const filters = filtersPanel(ask, () => {
   cursor = "";
+  hasNewFilters = true;
   pollNow();
   search.repeat();
   routes.draw(true);
@@ -101,7 +104,7 @@ function searchLogs(text) {
 }
 
 function drawHead() {
-  const { host, workers, oldest, dropped, trouble, observed, missing_packages: missing } = store.one("head");
+  const { host, workers, oldest, dropped, observed, missing_packages: missing } = store.one("head");
   const alive = workers.filter((worker) => !worker.ended);
   const silent = alive.filter((worker) => worker.silent);
   // A worker is only known after its first span or log event, so the list may be empty even though one has responded.
@@ -111,8 +114,7 @@ function drawHead() {
   if (host) parts.push(`host ${host}`);
   if (silent.length) parts.push(`unresponsive: ${silent.map((worker) => worker.name).join(", ")}`);
   if (oldest !== null) parts.push(`since ${minuteTime(oldest)}`);
-  // Workers that can't write to the database can't update their drop counts either.
-  if (!trouble) parts.push(dropped ? `${dropped} dropped` : "nothing dropped");
+  if (dropped) parts.push(`${dropped} dropped`);
   say(at("recording-status"), parts.join(" · "));
   at("recording-status").classList.toggle("bad", silent.length + dropped > 0);
   at("instances-warning").hidden = !instance.hasOthers;
@@ -166,12 +168,24 @@ function latest() {
   return ask("latest");
 }
 
+/** When a trace gains a second request, the server replaces its summary with one for each request. */
+function forgetSplitTraces(items) {
+  for (const [topic, key] of items) {
+    if (topic !== "trace" || traceIdOf(key) === key) continue;
+    store.of("trace").delete(traceIdOf(key));
+    store.of("failed").delete(traceIdOf(key));
+  }
+}
+
 function applyUpdate(update) {
   if (update.hello) {
     const isOtherDatabase = cursor && update.hello.anew;
     cursor = update.seen;
     store.hello(update.hello);
     store.take(update.items);
+    forgetSplitTraces(update.items);
+    if (hasNewFilters && !search.results) traces.deselectIfUnlisted();
+    hasNewFilters = false;
     instance.show(update.hello.run, store.one("head").host);
     // Throttled panels would otherwise keep showing the old data.
     if (isOtherDatabase) for (const panel of [filters, routes, changes]) panel.draw(true);

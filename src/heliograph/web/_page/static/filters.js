@@ -6,6 +6,12 @@ import { throttle } from "./poll.js";
 
 const PREFIX = "only.";
 
+/** Returns the filters that the page's URL selects, such as "tenant=acme". */
+export function activeFilters() {
+  const filters = [...new URLSearchParams(location.search)].filter(([key]) => key.startsWith(PREFIX));
+  return filters.map(([key, value]) => `${key.slice(PREFIX.length)}=${value}`);
+}
+
 /** `ask(path)` fetches JSON. `onChange()` is called when a filter changes. */
 export function filtersPanel(ask, onChange) {
   const currentParams = () => new URLSearchParams(location.search);

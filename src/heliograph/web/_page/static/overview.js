@@ -3,6 +3,7 @@
 // and route statistics.
 
 import { arrange, at, h, prose, routeName, s, say, walkable } from "./dom.js";
+import { activeFilters } from "./filters.js";
 import { clock, describeFailure, duration, minuteTime, number, plural, withoutModule } from "./format.js";
 import { throttle } from "./poll.js";
 
@@ -15,6 +16,9 @@ const BAR_WIDTH = 0.8;
 const BAR_MARGIN = 0.1;
 // This keeps one failure among thousands of requests visible.
 const MIN_FAILED_HEIGHT = 2;
+
+// Up to this many requests, the routes' statistics are cheap enough to load whenever the headline changes.
+const MAX_REQUESTS_UNTHROTTLED = 10_000;
 
 const SETUP_HINT =
   'call `otel.configure("none", auto_instrument=True)` before you create the application.';
@@ -38,7 +42,7 @@ const CHANGE_CHIPS = {
 
 /** Returns whether the page's URL selects a request filter. */
 function isFiltered() {
-  return location.search.includes("only.");
+  return activeFilters().length > 0;
 }
 
 /**
@@ -129,15 +133,20 @@ function drawChecklist(spanSource, hasData) {
   }
 }
 
-/** Returns the headline, such as "4 of 30 requests failed". */
-function summarizeRequests(minutes, groups, hasTraces) {
+/** Returns the totals of `minutes`. */
+function countRequests(minutes) {
   let requestCount = 0;
   let failureCount = 0;
   for (const [, requests, failures] of minutes) {
     requestCount += requests;
     failureCount += failures;
   }
+  return { requestCount, failureCount };
+}
 
+/** Returns the headline, such as "4 of 30 requests failed". */
+function summarizeRequests(minutes, groups, hasTraces) {
+  const { requestCount, failureCount } = countRequests(minutes);
   const total = plural(number(requestCount), "request");
   const hasErrors = failureCount > 0 || groups.some((group) => group.failed || group.handled);
   if (hasErrors) return `${number(failureCount)} of ${total} failed`;
@@ -149,12 +158,12 @@ function summarizeRequests(minutes, groups, hasTraces) {
 /** Describes what the overview's numbers cover. */
 function describeCoverage({ counted_since: countedSince, grouped_limit: groupedLimit }) {
   const period = countedSince ? `requests counted since ${minuteTime(countedSince)}` : "recorded in the last hour";
-  return groupedLimit ? `${period}; the latest ${groupedLimit} are grouped` : period;
+  const coverage = `${period}, except unsampled requests and this page's own`;
+  return groupedLimit ? `${coverage}; the latest ${groupedLimit} are grouped` : coverage;
 }
 
 /** Describes what happened to a group of failed or slow requests. */
 function describeGroup(group) {
-  // The note follows the exception's class, so that it isn't cut off with a long message.
   const note = group.messages > 1 ? ` (latest of ${group.messages} messages)` : "";
   const error = describeFailure(withoutModule(group.failure).replace(/(?=: )|$/, note), group.possible_cause);
   if (group.failed) return h("b", {}, error || "failed");
@@ -346,13 +355,23 @@ function renderRouteRow({ name, count, failed, under: p95Latency, slowest: slowe
  *
  * `ask(path)` fetches JSON, and `showTrace(id)` shows a trace.
  */
-export function routesPanel(ask, { showTrace }) {
+export function routesPanel(store, ask, { showTrace }) {
   const renderRows = createButtonList("route-list", showTrace);
+  let latestRefresh = 0;
+  let drawnCounts = "";
 
-  async function refresh() {
+  const refresh = throttle(async () => {
+    const thisRefresh = ++latestRefresh;
     const routes = await ask("routes");
-    renderRows(routes.map(renderRouteRow));
+    if (thisRefresh === latestRefresh) renderRows(routes.map(renderRouteRow));
+  });
+
+  function draw(force = false) {
+    const { requestCount, failureCount } = countRequests(store.one("overview")?.minutes ?? []);
+    const counts = `${requestCount} ${failureCount}`;
+    refresh(force || (counts !== drawnCounts && requestCount <= MAX_REQUESTS_UNTHROTTLED));
+    drawnCounts = counts;
   }
 
-  return { draw: throttle(refresh) };
+  return { draw };
 }

@@ -35,7 +35,7 @@ function logDetails(log, catalog, showTrace) {
     log.body === null ? null : h("p", {}, plain(log.body)),
     attributeTable(log.attributes),
     h("p", { class: "quiet" }, `${datePrefix(log.at)}${clock(log.at)}, from ${log.from}`, log.trace ? `, in trace ${log.trace}` : ""),
-    log.trace ? h("button", { type: "button", onclick: () => showTrace(log.trace) }, "Show trace") : null,
+    log.trace ? h("button", { type: "button", onclick: () => showTrace(log.span ? `${log.trace}.${log.span}` : log.trace) }, "Show trace") : null,
     catalog.has(log.name) ? h("button", { type: "button", onclick: () => catalog.open(log.name, "event") }, "Show in catalog") : null,
   );
 }
@@ -79,8 +79,8 @@ export function eventsPanel(store, { catalog, showTrace, searchResults }) {
     }
     const searchTerms = splitTerms(name.value);
     const minLevel = Number(minSeverity.value);
-    // Processes send their events in batches, so they arrive out of order.
-    const logs = [...(searchResults() ?? store.of("log"))].reverse().sort(([, a], [, b]) => b.at - a.at);
+    // Processes send their events in batches, so they arrive out of order. Only search results have a rank.
+    const logs = [...(searchResults() ?? store.of("log"))].reverse().sort(([, a], [, b]) => b.rank - a.rank || b.at - a.at);
     const matching = logs.filter(([, log]) => log.severity >= minLevel && matches(filterText(log), searchTerms));
     const isPaused = !force && isInteracting(list) && list.children.length > 0;
     if (!isPaused) {

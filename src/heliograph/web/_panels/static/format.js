@@ -74,6 +74,11 @@ export function plain(value) {
   return typeof value === "string" ? value : JSON.stringify(value);
 }
 
+/** Returns the trace ID in a request's key, which also has a span ID if the trace has several requests. */
+export function traceIdOf(key) {
+  return key.split(".")[0];
+}
+
 /** `1 span`, `2 spans`. */
 export function plural(count, one, many = `${one}s`) {
   return `${count} ${Number(count) === 1 ? one : many}`;

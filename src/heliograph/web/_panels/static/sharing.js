@@ -3,7 +3,7 @@
 
 import { omittedEventsNote, STACK, withoutFoldedFrames } from "./attributes.js";
 import { h, say } from "./dom.js";
-import { duration, plain, plural, severity } from "./format.js";
+import { duration, plain, plural, severity, traceIdOf } from "./format.js";
 
 const TRACE_PREFIX = "#trace=";
 // Links with these host names don't work on other machines.
@@ -104,7 +104,7 @@ export function toMarkdown(trace, groups, pageUrl) {
   const longestBacktickRun = Math.max(0, ...(body.match(/`+/g) ?? []).map((run) => run.length));
   const fence = "`".repeat(Math.max(3, longestBacktickRun + 1));
   const links = LOCAL_HOST.test(pageUrl.hostname) ? [] : [withoutCredentials(pageUrl, trace)];
-  const heading = `${new Date(trace.at).toISOString()}, ${duration(trace.took)}, from ${trace.from}, trace ${trace.id}`;
+  const heading = `${new Date(trace.at).toISOString()}, ${duration(trace.took)}, from ${trace.from}, trace ${traceIdOf(trace.id)}`;
   return [heading, ...links, "", fence, body, fence, ""].join("\n");
 }
 

@@ -2,7 +2,7 @@
 // The traces panel: a filterable list of traces, next to the waterfall of the selected one.
 
 import { arrange, at, h, isInteracting, ElementCache, routeName, say, walkable } from "./dom.js";
-import { duration, listTime, plural, withoutModule } from "./format.js";
+import { duration, listTime, plural, traceIdOf, withoutModule } from "./format.js";
 import { linkedTraceId, putTraceInUrl } from "./sharing.js";
 import { failureText, renderWaterfall, traceChips } from "./waterfall.js";
 
@@ -39,13 +39,17 @@ export function tracesPanel(store, { load, searchResults }) {
   const textFilter = at("trace-name");
   const entries = new ElementCache((_, trace) => listEntry(trace, () => selectAndLink(trace.id)));
   let selectedId = null;
-  // The ID, span count and last log event of the trace that the waterfall is showing or loading, and whether loading failed.
+  // The ID, span count and last log event of the trace that the waterfall is showing or loading, whether loading failed,
+  // and the version that was last rendered.
   let displayed = null;
   let databaseId = "";
   let listedTraces = [];
 
-  function findSummary(id) {
-    return store.of("failed").get(id) ?? store.of("trace").get(id) ?? searchResults()?.find((trace) => trace.id === id);
+  /** Counts the spans of all listed requests in a trace, because a waterfall includes the requests that it has caused. */
+  function countSpans(traceId) {
+    const searched = (searchResults() ?? []).map((trace) => [trace.id, trace]);
+    const summaries = [...new Map([...searched, ...store.of("trace"), ...store.of("failed")]).values()];
+    return summaries.filter((trace) => traceIdOf(trace.id) === traceId).reduce((sum, trace) => sum + trace.count, 0);
   }
 
   /** Selects a trace, and resolves once it is rendered. It is only loaded again if it has gained spans or log events. */
@@ -53,20 +57,29 @@ export function tracesPanel(store, { load, searchResults }) {
     if (selectedId !== id) waterfall.scrollTop = 0;
     selectedId = id;
     markSelectedEntry();
-    const spanCount = findSummary(id)?.count ?? 0;
-    const logIds = [...store.of("log")].filter(([, log]) => log.trace === id).map(([key]) => Number(key));
+    const spanCount = countSpans(traceIdOf(id));
+    const logIds = [...store.of("log")].filter(([, log]) => log.trace === traceIdOf(id)).map(([key]) => Number(key));
     const lastLogId = Math.max(0, ...logIds);
     if (displayed?.id === id && displayed.spanCount >= spanCount && displayed.lastLogId >= lastLogId) return;
-    const request = { id, spanCount: spanCount || Infinity, lastLogId, hasFailed: false };
+    const request = { id, spanCount: spanCount || Infinity, lastLogId, hasFailed: false, version: displayed?.version };
     displayed = request;
     try {
       const trace = await load(id);
       request.spanCount = Math.max(spanCount, trace.count);
       request.lastLogId = Math.max(lastLogId, trace.last_log_id);
-      if (displayed === request) waterfall.replaceChildren(...renderWaterfall(trace, showOccurrence));
+      if (displayed !== request) return;
+      // The server resolves a trace ID, or one of its spans, to a request.
+      request.id = selectedId = trace.id;
+      if (linkedTraceId() === id) putTraceInUrl(trace.id);
+      markSelectedEntry();
+      // Rendering collapses what the user has expanded, so another request in the trace mustn't cause it.
+      const version = `${trace.id} ${trace.count} ${trace.last_log_id}`;
+      if (version !== request.version) waterfall.replaceChildren(...renderWaterfall(trace, showOccurrence));
+      request.version = version;
     } catch (error) {
       request.spanCount = 0; // retry on the next redraw if the trace is in the list
       request.hasFailed = true;
+      request.version = undefined;
       if (displayed === request) waterfall.replaceChildren(h("p", { class: "empty" }, error.message));
     }
   }
@@ -82,6 +95,11 @@ export function tracesPanel(store, { load, searchResults }) {
     displayed = null;
     if (linkedTraceId() !== null) history.replaceState(null, "", "#requests");
     waterfall.replaceChildren(h("p", { class: "empty" }, "No trace is selected."));
+  }
+
+  /** Closes the selected trace unless the store has it, which is how a change of the request filters shows. */
+  function deselectIfUnlisted() {
+    if (selectedId !== null && !store.of("trace").has(selectedId) && !store.of("failed").has(selectedId)) deselect();
   }
 
   /** Shows another occurrence of a failure. The focus stays on the same button, or moves to the other if it is disabled. */
@@ -153,5 +171,5 @@ export function tracesPanel(store, { load, searchResults }) {
   addEventListener("hashchange", selectLinked);
   walkable(list, "button");
   walkable(waterfall, "summary");
-  return { draw, select: selectAndLink, deselect, selectLinked };
+  return { draw, select: selectAndLink, deselect, deselectIfUnlisted, selectLinked };
 }

@@ -3,7 +3,7 @@
 
 import { attributeTable, failedCode, omittedEventsNote } from "./attributes.js";
 import { h } from "./dom.js";
-import { clock, datePrefix, describeFailure, duration, minuteTime, number, plain, plural, severity } from "./format.js";
+import { clock, datePrefix, describeFailure, duration, minuteTime, number, plain, plural, severity, traceIdOf } from "./format.js";
 import { sharing } from "./sharing.js";
 import { depthFirstRows, failedSpansAndAncestors, groupSimilarRows, MIN_COLLAPSED_RUN } from "./span_rows.js";
 
@@ -215,7 +215,7 @@ function traceHeader(trace, groups, showOccurrence) {
     h("h3", {}, trace.name),
     traceChips(trace),
     h("p", { class: "quiet" }, `${plural(trace.count, "span")}, ${duration(trace.took)}, from ${trace.from}, ${startedAt}`),
-    h("code", {}, trace.id),
+    h("code", {}, traceIdOf(trace.id)),
     trace.about ? h("p", {}, trace.about) : null,
     failure ? h("p", { class: "message" }, failure) : null,
     trace.queries ? querySummary(trace.queries) : null,
