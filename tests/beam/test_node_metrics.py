@@ -10,11 +10,13 @@ from pathlib import Path
 import anyio
 import pytest
 
-from heliograph import Telemetry, metrics
+from heliograph import Telemetry, metrics, otel
+from heliograph._util.components import used_components
 from heliograph.beam import Progress
 from heliograph.beam import _node_metrics as node_metrics
 from heliograph.catalog import load
 from heliograph.testing import capture
+from tests.beam.recordings import replay
 from tests.support.timeouts import WAIT_TIMEOUT_S
 from tests.support.waiting import async_wait_until
 
@@ -42,6 +44,22 @@ def attach_aggregate(telemetry: Telemetry) -> metrics.Aggregate:
     aggregate = metrics.Aggregate(metrics.from_catalog(load(SALES_CATALOG)), telemetry=telemetry)
     aggregate.attach()
     return aggregate
+
+
+@pytest.mark.medium
+async def test_node_aggregates_the_metrics_of_a_component_that_is_not_imported(
+    shop, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)  # this project lists the built-in catalogs as its own
+    used_components.discard("modboss")  # observing the node adds it again
+    async with shop.connect() as node:
+        with otel.configure("none", telemetry=node.telemetry) as bridge:
+            async with node.events("modboss", credit=0) as observation:
+                await anyio.to_thread.run_sync(replay, shop, "modboss")
+            durations = collect_values(bridge.aggregate)["modboss.read.duration"]
+
+    assert observation.counts["executed"] == 0
+    assert sum(count for count, *_ in durations.values()) == 13
 
 
 async def test_metrics_include_dropped_events(shop) -> None:
