@@ -7,7 +7,7 @@ import os
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal, NamedTuple, Optional
+from typing import Any, Final, Literal, NamedTuple
 
 from heliograph import EMPTY
 from heliograph._core import declared_catalogs
@@ -15,15 +15,15 @@ from heliograph._core.context import bound
 from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import Policy, record
 from heliograph._core.spans import SPAN_CONTEXT
+from heliograph.catalog._catalog import Catalog
+from heliograph.catalog._find import discover_catalogs, load, with_embedded
+from heliograph.catalog._mapping.exported import REPORTS, class_only, unexported_keys
+from heliograph.catalog._model import Document, EventSpec, Severity
+from heliograph.catalog._policy import register
+from heliograph.catalog._redaction.bound_rules import RuleCache
+from heliograph.catalog._redaction.handler_redactor import HandlerRedactor
+from heliograph.catalog._redaction.url_fields import redact_url_fields
 from heliograph.handlers._undeclared_keys import DeclaredKeys, find_declared_keys
-lazy from heliograph.catalog._catalog import Catalog
-lazy from heliograph.catalog._find import discover_catalogs, load, with_embedded
-lazy from heliograph.catalog._mapping.exported import REPORTS, class_only, unexported_keys
-lazy from heliograph.catalog._model import Document, EventSpec, Severity
-lazy from heliograph.catalog._policy import register
-lazy from heliograph.catalog._redaction.bound_rules import RuleCache
-lazy from heliograph.catalog._redaction.handler_redactor import HandlerRedactor
-lazy from heliograph.catalog._redaction.url_fields import redact_url_fields
 
 type _Name = str | os.PathLike[str]
 type CatalogLike = Catalog | Document | _Name | Iterable[_Name]
@@ -36,7 +36,7 @@ _SPAN_UNITS: Final[Mapping[str, str]] = frozendict({"duration": "ns"})
 class Traits:
     """The declared properties of an event, or the defaults for an undeclared one."""
 
-    severity: Optional[Severity]  # noqa: UP045 - keeps the import lazy
+    severity: Severity | None
     """`"error"` for a span's exception; None if it is not declared."""
     kind: Literal["point", "start", "stop", "exception"]
     """For an undeclared event, this is inferred from the last segment of its name."""

@@ -8,7 +8,7 @@ from collections.abc import MutableMapping
 from typing import Any
 
 from heliograph._core.context import bound
-lazy from heliograph.catalog._redaction.bound_rules import shared_rules
+from heliograph.catalog._redaction.bound_rules import shared_rules
 
 
 def trace_ids() -> dict[str, str]:

@@ -9,8 +9,8 @@ from typing import Any, Final
 from heliograph import Error, Ok
 from heliograph._plain import Plain, rendered
 from heliograph._util.formatting import format_duration
+from heliograph.catalog._units import symbol
 from heliograph.handlers._catalog_traits import Traits
-lazy from heliograph.catalog._units import symbol
 
 # A measurement declared with the unit "{value}" takes its unit from this metadata key.
 _UNIT_KEY: Final = "unit"

@@ -24,10 +24,10 @@ from heliograph.metrics._points import MetricPoints
 from heliograph.metrics._prometheus_text import OPENMETRICS, PROMETHEUS, exposition, target_info
 from heliograph.web._client_metrics import has_unserved_client_metrics
 from heliograph.web._routes import Response, WebRequest
+from heliograph.web._zero_series import zeros_of
 lazy from heliograph.otel._auto_instrumentation.library_points import library_points
 lazy from heliograph.otel._auto_instrumentation.prometheus_metrics import prometheus_client_texts
 lazy from heliograph.otel._auto_instrumentation.providers import observe_libraries
-lazy from heliograph.web._zero_series import zeros_of
 
 _log: Final = LossLogger("heliograph.web")
 _COMPATIBLE_VERSIONS: Final = {

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import pytest
 import trustme
 
-from tests.support.exporting import running_app
+from tests.support.exporting import run_script, running_app
 from tests.support.waiting import wait_until
 
 if TYPE_CHECKING:
@@ -96,20 +96,57 @@ def test_preloaded_gevent_worker_exports_over_https_and_exits_cleanly(
     assert "dropped" not in output
 
 
+DELETED_BUNDLE = """
+import os, sys
+import certifi
+import heliograph
+from heliograph import otel
+
+certifi.where = lambda: sys.argv[1]
+bridge = otel.configure()
+os.remove(sys.argv[1])
+with heliograph.span("shop.order"):
+    pass
+assert bridge.flush(20)
+"""
+
+
+@pytest.mark.thorough
+def test_https_export_needs_no_file_of_the_installation(https_collector: HttpsCollector) -> None:
+    bundle = https_collector.ca_file
+    bundle.write_bytes("# Főtanúsítvány\n".encode() + bundle.read_bytes())
+
+    run_script(
+        DELETED_BUNDLE,
+        bundle,
+        cwd=bundle.parent,
+        export_to=https_collector.url,
+        REQUESTS_CA_BUNDLE="",
+        CURL_CA_BUNDLE="",
+    )
+
+    assert b"shop.order" in b"".join(https_collector.bodies)
+
+
 SLOW_IMPORT_CONFIG = """
-import sys, threading, time
+import os, sys, threading, time
 
 def post_fork(server, worker):
     import heliograph
+    from heliograph.otel._delivery import http_settings
+
+    # The sender imports requests to evaluate these variables, which still let it connect directly.
+    http_settings.loopback_host = lambda _endpoint: None
+    os.environ.update(https_proxy="http://127.0.0.1:1", no_proxy="*")
 
     is_importing = threading.Event()
 
-    def delay_urllib3(event, arguments):
-        if event == "exec" and arguments[0].co_filename.endswith("/urllib3/__init__.py"):
+    def delay_requests(event, arguments):
+        if event == "exec" and arguments[0].co_filename.endswith("/requests/__init__.py"):
             is_importing.set()
             time.sleep(1)
 
-    sys.addaudithook(delay_urllib3)
+    sys.addaudithook(delay_requests)
     with heliograph.span("shop.boot"):
         pass
     is_importing.wait()
@@ -155,7 +192,6 @@ def app(environ, start_response):
 def test_preloaded_gevent_worker_can_make_its_own_https_requests(
     https_collector: HttpsCollector, tmp_path: Path
 ) -> None:
-    """This fails if `configure` imports urllib3."""
     (tmp_path / "shop.py").write_text(HTTPS_CLIENT_SHOP, encoding="utf-8")
 
     with running_app(

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The HTTP client is imported at the first export, and protobuf when a response needs it."""
+"""The export doesn't need protobuf, and survives an import that setup couldn't foresee."""
 
 from __future__ import annotations
 
@@ -14,7 +14,6 @@ from tests.support.scripted_collector import RESPONSE_TYPES, Response, serve_otl
 
 pytestmark = pytest.mark.thorough
 posix_only = pytest.mark.skipif(sys.platform == "win32", reason="needs fork and signals")
-each_dependency = pytest.mark.parametrize("module", ["urllib3", "google.protobuf"])
 
 CONFIGURE = """
 import _imp, os, signal, sys, threading
@@ -27,13 +26,19 @@ def emit(name):
     with heliograph.span(name):
         pass
 """
-# Starts an export, and continues once the sender is blocked in the import of `sys.argv[1]`.
-PAUSE_IN_IMPORT = """
+# The sender imports requests to evaluate these variables, which still let it connect directly.
+LATE_PROXY = """
+from heliograph.otel._delivery import http_settings
+http_settings.loopback_host = lambda _endpoint: None
+os.environ.update(http_proxy="http://127.0.0.1:1", no_proxy="*")
+"""
+# Starts an export, and continues once the sender is blocked in that import.
+PAUSE_IN_IMPORT = f"""{LATE_PROXY}
 importing, resume = threading.Event(), threading.Event()
 
 class PausingFinder:
     def find_spec(self, name, path, target=None):
-        if name.startswith(sys.argv[1] + ".") and not importing.is_set():
+        if name.startswith("requests.") and not importing.is_set():
             importing.set()
             # Python holds its global import lock around finders, and a fork would wait for that.
             _imp.release_lock()
@@ -49,7 +54,7 @@ assert importing.wait(20)
 
 @pytest.fixture
 def collector():
-    """A collector that responds to spans with a warning, which only protobuf can parse."""
+    """A collector that responds to spans with a warning, which the exporter has to parse."""
     warning = RESPONSE_TYPES["traces"](partial_success={"error_message": "quota is low"})
     bodies = {"traces": warning.SerializeToString()}
     with serve_otlp_http() as server:
@@ -61,20 +66,23 @@ def span_names(collector) -> list[str]:
     return sorted(span.name for span in collector.accepted("traces"))
 
 
-@pytest.mark.parametrize("fields", [{}, {"partial_success": {}}])
-def test_successful_export_does_not_import_protobuf(collector, fields):
+@pytest.mark.parametrize("auto_instrument", ["false", "true"])
+def test_export_does_not_import_protobuf(collector, auto_instrument):
     script = """
 emit("job.run")
 heliograph.execute("job.done", {"rows": 1})
 assert bridge.flush(20)
 assert "google.protobuf" not in sys.modules
 """
-    success = Response(body=RESPONSE_TYPES["traces"](**fields).SerializeToString())
-    collector.choose_response = lambda _signal, _request: success
-
-    run_script(CONFIGURE + script, export_to=collector)
+    completed = run_script(
+        CONFIGURE + script,
+        export_to=collector,
+        HELIOGRAPH_AUTO_INSTRUMENT=auto_instrument,
+        OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="*",
+    )
 
     assert {received.signal for received in collector.received} == {"traces", "metrics", "logs"}
+    assert "quota is low" in completed.stderr
 
 
 @posix_only
@@ -88,25 +96,6 @@ assert "google.protobuf" not in sys.modules
     collector.choose_response = lambda _signal, _request: Response(body=b"")
 
     run_script(configure + script, str(tmp_path / "buffer"), export_to=collector)
-
-    assert span_names(collector) == ["job.run"]
-
-
-@pytest.mark.parametrize("auto_instrument", ["false", "true"])
-def test_configure_imports_neither_the_http_client_nor_protobuf(
-    collector, auto_instrument: str
-) -> None:
-    script = """
-emit("job.run")
-loaded = {"urllib3", "google.protobuf"} & sys.modules.keys()
-assert not loaded, loaded
-"""
-    run_script(
-        CONFIGURE + script,
-        export_to=collector,
-        HELIOGRAPH_AUTO_INSTRUMENT=auto_instrument,
-        OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="*",
-    )
 
     assert span_names(collector) == ["job.run"]
 
@@ -132,7 +121,6 @@ import atexit
 
 @atexit.register
 def emit_at_exit():
-    assert "urllib3" not in sys.modules
     emit("job.cleanup")
 """
     # This handler is registered after heliograph's first one, so it runs before any export.
@@ -143,8 +131,7 @@ def emit_at_exit():
 
 
 @posix_only
-@each_dependency
-def test_child_forked_during_the_import_can_export(collector, module: str) -> None:
+def test_child_forked_during_the_import_can_export(collector) -> None:
     script = """
 from heliograph._util.forks import locks
 locks._ACQUIRE_TIMEOUT_S = 20  # the import may take long on a busy machine
@@ -154,61 +141,45 @@ if os.fork() == 0:
     os._exit(0 if bridge.flush(20) else 1)
 assert os.wait()[1] == 0
 """
-    run_script(CONFIGURE + PAUSE_IN_IMPORT + script, module, export_to=collector)
+    run_script(CONFIGURE + PAUSE_IN_IMPORT + script, export_to=collector)
 
     assert span_names(collector) == ["job.before", "job.child"]
 
 
-@each_dependency
-def test_slow_import_extends_the_exit_deadline(collector, module: str) -> None:
+def test_slow_import_extends_the_exit_deadline(collector) -> None:
     script = """
 bridge.exit_timeout = 3
 slow_import = threading.Timer(4, resume.set)
 slow_import.daemon = True
 slow_import.start()
 """
-    run_script(CONFIGURE + PAUSE_IN_IMPORT + script, module, export_to=collector)
+    run_script(CONFIGURE + PAUSE_IN_IMPORT + script, export_to=collector)
 
     assert span_names(collector) == ["job.before"]
 
 
 @posix_only
-@each_dependency
-def test_sigterm_during_the_import_still_flushes(collector, module: str) -> None:
+def test_sigterm_during_the_import_still_flushes(collector) -> None:
     script = """
 emit("job.during")
 signal.raise_signal(signal.SIGTERM)
 resume.set()
 threading.Event().wait()
 """
-    run_script(
-        CONFIGURE + PAUSE_IN_IMPORT + script, module, export_to=collector, exit_code=-signal.SIGTERM
-    )
+    run_script(CONFIGURE + PAUSE_IN_IMPORT + script, export_to=collector, exit_code=-signal.SIGTERM)
 
     assert span_names(collector) == ["job.before", "job.during"]
 
 
-def test_response_without_a_parser_is_logged_and_not_sent_again(collector):
-    script = """
-sys.modules["google.protobuf"] = None
-emit("job.run")
-bridge.flush(20)
-"""
-    completed = run_script(CONFIGURE + script, export_to=collector)
-
-    assert span_names(collector) == ["job.run"]
-    assert "google.protobuf" in completed.stderr
-
-
 def test_failed_import_is_logged_and_retried(collector) -> None:
     script = """
-sys.modules[sys.argv[1]] = None
+sys.modules["requests"] = None
 emit("job.run")
 assert not bridge.flush(20)
-del sys.modules[sys.argv[1]]
+del sys.modules["requests"]
 assert bridge.flush(20)
 """
-    completed = run_script(CONFIGURE + script, "urllib3", export_to=collector)
+    completed = run_script(CONFIGURE + LATE_PROXY + script, export_to=collector)
 
     assert span_names(collector) == ["job.run"]
     assert "can't be imported" in completed.stderr

@@ -20,9 +20,9 @@ from opentelemetry.trace import get_current_span
 from heliograph._core.context import bound, ever_bound
 from heliograph.catalog._redaction.bound_rules import shared_rules
 from heliograph.catalog._redaction.lazy_values import INERT_TYPES
+from heliograph.otel._auto_instrumentation.pickled_records import patch_pickling_handlers
 from heliograph.otel._process.hooks import as_logging_frame, hook
 from heliograph.otel._recording.exceptions import span_tagged_on
-lazy from heliograph.otel._auto_instrumentation.pickled_records import patch_pickling_handlers
 
 _DEFAULT_FIELDS: Final[dict[str, Any]] = {
     "otelTraceID": "0",

@@ -8,11 +8,11 @@ formatters and other handlers still get the object itself.
 from __future__ import annotations
 
 import logging
-import logging.handlers
 import pickle
 from copy import copy
 from functools import wraps
 from typing import Any, Final
+lazy from logging.handlers import QueueHandler, SocketHandler
 
 from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.catalog._redaction.lazy_values import INERT_TYPES
@@ -23,8 +23,8 @@ _HANDLED_ATTRIBUTES: Final = ("msg", "args", "exc_info")  # the handlers convert
 
 def patch_pickling_handlers() -> None:
     """Patch the handlers of the standard library that send records to another process."""
-    _patch(logging.handlers.QueueHandler, "enqueue")
-    _patch(logging.handlers.SocketHandler, "makePickle")
+    _patch(QueueHandler, "enqueue")
+    _patch(SocketHandler, "makePickle")
 
 
 def _patch(handler_class: type, name: str) -> None:

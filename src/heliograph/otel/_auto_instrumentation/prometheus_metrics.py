@@ -15,12 +15,13 @@ from functools import cache
 from typing import Any, ClassVar, Final
 
 from heliograph._util.import_hooks import ImportHook
+from heliograph._util.preloading import preload
 from heliograph.metrics import Aggregate, MetricPoints
 from heliograph.metrics._points import Temporality, omit_on_error
+from heliograph.otel._auto_instrumentation.prometheus.scope import PROMETHEUS_CLIENT
 from heliograph.otel._process.hooks import guarded, is_enabled
 lazy from heliograph.otel._auto_instrumentation.prometheus.exporter import RegistryExporter
 lazy from heliograph.otel._auto_instrumentation.prometheus.families import family_of, texts
-lazy from heliograph.otel._auto_instrumentation.prometheus.scope import PROMETHEUS_CLIENT
 
 
 class PrometheusMetrics:
@@ -84,6 +85,7 @@ class PrometheusMetrics:
         return self._exporter
 
     def _start_exporter(self) -> None:
+        preload(family_of)  # for scrapes
         with self._lock:
             if self._exporter is None and PrometheusMetrics.active is self:
                 self._exporter = RegistryExporter(

@@ -13,6 +13,7 @@ from typing import Any, Final
 from opentelemetry.sdk.resources import SERVICE_NAME
 
 from heliograph._util.loss_logger import LossLogger
+from heliograph._util.preloading import preload
 from heliograph.catalog import Catalog
 from heliograph.catalog._redaction.export_redactor import observations
 from heliograph.otel._auto_instrumentation.missing_instrumentations import warn_missing_packages
@@ -32,6 +33,7 @@ from heliograph.otel._recording.attributes import AttributeLimits
 from heliograph.otel._recording.bound_fields import BoundFields
 from heliograph.otel._recording.demand import Demand
 from heliograph.otel._settings.configuration import Options, Settings, Signal
+lazy from heliograph.otel._auto_instrumentation.library_points import library_points
 lazy from heliograph.otel._auto_instrumentation.logging_records import LoggingRecords
 lazy from heliograph.otel._auto_instrumentation.providers import LibraryExport, LibraryMetrics
 lazy from heliograph.store import Store
@@ -240,6 +242,7 @@ def _create_library_export(
     settings: Settings,
     options: Options,
 ) -> LibraryExport:
+    preload(library_points)  # for scrapes
     bound = BoundFields(parts.catalog, options.attribute_limits, parts.omitted_values)
     records = None
     if parts.logs is not None and settings.logging_level is not None:

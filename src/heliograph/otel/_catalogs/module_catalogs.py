@@ -13,6 +13,7 @@ from typing import Any, Final, NamedTuple
 from heliograph import HandlerNotFoundError, Telemetry, default
 from heliograph._core.declared_catalogs import declared, is_pickled, is_typed, listeners
 from heliograph._core.handlers import AttachedHandler
+from heliograph._util.preloading import preload
 from heliograph.catalog._catalog import Catalog, find_original
 from heliograph.catalog._find import discover_catalogs, installed
 from heliograph.catalog._model import Document, StaleReferences
@@ -25,6 +26,7 @@ from heliograph.otel._catalogs.catalog_differences import (
 from heliograph.otel._process.bridge_registry import lifecycle_lock
 from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._settings.catalogs import is_disabled
+lazy from heliograph.catalog._loading.module_data import load_module_data
 
 _log: Final = logging.getLogger("heliograph.otel")
 
@@ -253,8 +255,7 @@ class ModuleCatalogs:
 
 def _load(data: Mapping[str, Any]) -> Document:
     with import_lock:
-        from heliograph.catalog._loading.module_data import load_module_data  # slow to import
-
+        preload(load_module_data)
     return load_module_data(data)
 
 

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from itertools import takewhile
 from typing import Any, Final
 
+from heliograph.otel._delivery import sdk_metric_requests
 from heliograph.otel._delivery.delivery_policy import (
     REQUEST_BUDGET_BYTES,
     Action,
@@ -21,7 +22,6 @@ from heliograph.otel._delivery.export_queues import ExportSource, MetricBatch, Q
 from heliograph.otel._delivery.metric_requests import encode_metrics
 from heliograph.otel._delivery.protobuf import checkpoint, encode_logs, encode_spans
 from heliograph.otel._delivery.transport import import_failure
-from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._recording.recorded_span import readable
 lazy from heliograph.otel._settings.configuration import Signal
 
@@ -220,6 +220,4 @@ def _import_encoder(signal: Signal, batch: Any) -> Callable[[Any], bytes]:
         return encode_logs
     if isinstance(batch, MetricBatch):
         return encode_metrics
-    with import_lock:  # the SDK's encoder imports protobuf, which is slow
-        from heliograph.otel._delivery.sdk_metric_requests import encode_sdk_metrics
-    return encode_sdk_metrics
+    return sdk_metric_requests.load_encoder()

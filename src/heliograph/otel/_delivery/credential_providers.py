@@ -9,11 +9,11 @@ failures are treated as an outage, and the data stays queued.
 
 from __future__ import annotations
 
-from importlib import import_module
 from importlib.metadata import entry_points
 
 import requests
 
+from heliograph._util.preloading import preload
 from heliograph.otel._delivery.delivery_policy import ExportResult, ExportStatus
 from heliograph.otel._delivery.http_session import SessionClient
 from heliograph.otel._delivery.http_transport import HttpExporter
@@ -33,7 +33,7 @@ class AuthenticatedExporter:
         self._closed = False
         if destination.protocol == "grpc":
             # Imported now, because gRPC's fork hooks have to be registered before ours.
-            import_module("heliograph.otel._delivery.grpc_transport")
+            preload(GrpcExporter)
 
     def export(self, request: bytes) -> ExportResult:
         if self._exporter is None:
@@ -66,7 +66,7 @@ class AuthenticatedExporter:
             return GrpcExporter(self._signal, destination, self._user_agent, credentials)
         _check_type(credentials, requests.Session)
         session = SessionClient(credentials, destination)
-        return HttpExporter(self._signal, destination, self._user_agent, session)
+        return HttpExporter(destination, self._user_agent, session)
 
 
 def _check_type(credentials: object, expected: type) -> None:

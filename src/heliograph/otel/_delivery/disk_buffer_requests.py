@@ -4,12 +4,14 @@
 from __future__ import annotations
 
 import gzip
+import itertools
 import time
 from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
-from typing import Any, Final
+from typing import Final
 
+from heliograph._util.otlp_requests import message
 from heliograph.otel._delivery.delivery_policy import (
     Action,
     Decision,
@@ -18,7 +20,7 @@ from heliograph.otel._delivery.delivery_policy import (
     ExportStatus,
     RequestSource,
 )
-from heliograph.otel._process.lazy_imports import import_lock
+from heliograph.otel._delivery.protobuf_fields import read_fields
 lazy from heliograph.otel._delivery.export_queues import ExportSource
 lazy from heliograph.otel._settings.configuration import Signal
 lazy from heliograph.store import Store
@@ -128,49 +130,33 @@ class DiskBufferRequests(RequestSource):
 # -- Splitting a rejected request -----------------------------------------------------------------
 
 
-# The repeated fields on the path from a request to its items. A metric's data points are nested in
-# the message for its type.
-_ITEM_PATHS: Final[Mapping[Signal, tuple[str, ...]]] = {
-    "traces": ("resource_spans", "scope_spans", "spans"),
-    "metrics": ("resource_metrics", "scope_metrics", "metrics", "data_points"),
-    "logs": ("resource_logs", "scope_logs", "log_records"),
+# The numbers of the fields on the path from a request to its items: resources, scopes and items.
+# A metric's data points are nested in the message for its type, such as a gauge (5) or a sum (7).
+_ITEM_PATHS: Final[Mapping[Signal, tuple[set[int], ...]]] = {
+    "traces": ({1}, {2}, {2}),
+    "metrics": ({1}, {2}, {2}, {5, 7, 9, 10, 11}, {1}),
+    "logs": ({1}, {2}, {2}),
 }
 
 
 def _slice_request(signal: Signal, request: bytes, start: int, stop: int) -> bytes:
     """Return a request with only items `start` to `stop`, and their resources and scopes."""
-    with import_lock:  # few processes ever split a request, and protobuf takes time and memory
-        from heliograph.otel._delivery.otlp_messages import REQUESTS
+    indexes = itertools.count()
 
-    parsed = REQUESTS[signal].FromString(request)
-    _slice_message(parsed, _ITEM_PATHS[signal], start, stop)
-    encoded: bytes = parsed.SerializeToString()
-    return encoded
+    def keep_items(content: bytes, path: tuple[set[int], ...]) -> bytes:
+        """Return a message without the other items, or nothing if that leaves it no item."""
+        parts = []
+        has_items = False
+        for field in read_fields(content):
+            if field.number not in path[0] or isinstance(field.value, int):
+                parts.append(field.encoded)
+            elif len(path) == 1:
+                if start <= next(indexes) < stop:
+                    parts.append(field.encoded)
+                    has_items = True
+            elif child := keep_items(field.value, path[1:]):
+                parts.append(message(field.number, child))
+                has_items = True
+        return b"".join(parts) if has_items else b""
 
-
-def _slice_message(message: Any, path: tuple[str, ...], start: int, stop: int) -> int:
-    """Remove a message's items outside `start` to `stop`, and the messages that this leaves empty.
-
-    Returns:
-        The number of items that the message contained before.
-    """
-    children = _repeated_field(message, path[0])
-    if len(path) == 1:
-        count = len(children)
-        del children[max(0, stop) :]
-        del children[: max(0, start)]
-        return count
-    count = 0
-    for child in children:
-        count += _slice_message(child, path[1:], start - count, stop - count)
-    for index in reversed(range(len(children))):
-        if not _repeated_field(children[index], path[1]):
-            del children[index]
-    return count
-
-
-def _repeated_field(message: Any, name: str) -> Any:
-    if name != "data_points":
-        return getattr(message, name)
-    metric_type = message.WhichOneof("data")
-    return [] if metric_type is None else getattr(message, metric_type).data_points
+    return keep_items(request, _ITEM_PATHS[signal])

@@ -113,7 +113,7 @@ class FlushRequest:
         while not self.done.wait(min(self.until.at - time.monotonic(), _IMPORT_CHECK_INTERVAL_S)):
             if self.is_expired:
                 return "timed out"
-            # On a slow machine, the first export's imports alone could use up the exit timeout.
+            # On a slow machine, an import in the sender alone could use up the exit timeout.
             if is_importing():
                 self.until.extend()
         return self.outcome

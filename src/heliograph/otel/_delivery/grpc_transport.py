@@ -17,7 +17,7 @@ from google.rpc.status_pb2 import Status  # type: ignore[import-untyped] # has n
 
 from heliograph.otel._delivery.clock_check import check_clock
 from heliograph.otel._delivery.delivery_policy import OVERSIZED_RESPONSE, ExportResult, ExportStatus
-from heliograph.otel._delivery.otlp_messages import read_response
+from heliograph.otel._delivery.otlp_responses import read_response
 from heliograph.otel._process.forks import restart_after_other_hooks
 from heliograph.otel._settings.variable_parsing import loopback_host
 lazy from heliograph.otel._settings.configuration import Destination, Signal
@@ -90,7 +90,7 @@ class GrpcExporter:
                 call = self._start_call(request)
                 response = call.result()
                 check_clock(dict(call.initial_metadata() or ()).get("date", ""), sent_at)
-                return read_response(self._signal, response)
+                return read_response(response)
             except grpc.RpcError as failure:
                 self._discard_channel()
                 return _classify_error(failure)

@@ -12,6 +12,7 @@ import os
 import sys
 from base64 import b64encode
 from contextlib import suppress
+from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import unquote, urlsplit
@@ -20,12 +21,25 @@ lazy from urllib.request import getproxies
 import certifi
 from urllib3 import PoolManager
 from urllib3.util import parse_url
+lazy from requests.adapters import HTTPAdapter
+lazy from requests.utils import get_environ_proxies, select_proxy
 
 from heliograph._util.lazy_patterns import lazy_pattern
+from heliograph._util.preloading import preload
 from heliograph.otel._settings.variable_parsing import loopback_host
 lazy from heliograph.otel._settings.configuration import Destination
 
 _SCHEME_PATTERN: Final = lazy_pattern(r"\w+://")
+
+
+def preload_settings(destination: Destination) -> None:
+    """Load what the requests to a destination need from the installation, while it is readable."""
+    if not loopback_host(destination.endpoint) and _has_proxy_settings():
+        with suppress(ImportError):  # the first export reports it
+            preload(HTTPAdapter)
+    if urlsplit(destination.endpoint).scheme == "https":
+        with suppress(OSError):  # as above
+            _tls_options(destination)
 
 
 def find_proxy(endpoint: str) -> str | None:
@@ -38,8 +52,6 @@ def find_proxy(endpoint: str) -> str | None:
     # A proxy can't reach a collector on localhost.
     if loopback_host(endpoint) or not _has_proxy_settings():
         return None
-    from requests.utils import get_environ_proxies, select_proxy
-
     proxy = select_proxy(endpoint, get_environ_proxies(endpoint))
     if not proxy:
         return None
@@ -75,8 +87,6 @@ def create_pool_manager(destination: Destination, proxy: str | None) -> PoolMana
     options = _tls_options(destination) if uses_tls else {}
     if proxy is None:
         return PoolManager(**options)
-    from requests.adapters import HTTPAdapter
-
     manager: PoolManager = HTTPAdapter(pool_maxsize=1).proxy_manager_for(proxy, **options)
     return manager
 
@@ -86,13 +96,22 @@ def _tls_options(destination: Destination) -> dict[str, Any]:
         destination.certificate_file
         or os.environ.get("REQUESTS_CA_BUNDLE")
         or os.environ.get("CURL_CA_BUNDLE")
-        or certifi.where()
     )
-    options: dict[str, Any] = {"ca_cert_dir" if Path(trusted).is_dir() else "ca_certs": trusted}
+    options: dict[str, Any]
+    if trusted:
+        options = {"ca_cert_dir" if Path(trusted).is_dir() else "ca_certs": trusted}
+    else:
+        options = {"ca_cert_data": _read_bundle(certifi.where())}
     if destination.client_certificate_file is not None:
         options["cert_file"] = destination.client_certificate_file
         options["key_file"] = destination.client_key_file
     return options
+
+
+@lru_cache(maxsize=1)
+def _read_bundle(path: str) -> str:
+    """Return certifi's certificates. urllib3 would read the file again for each connection."""
+    return Path(path).read_text("ascii", errors="ignore")  # only comments have other characters
 
 
 def basic_auth_header(endpoint: str) -> dict[str, str]:

@@ -3,7 +3,7 @@
 
 from __future__ import annotations
 
-import encodings.idna  # noqa: F401 - `socket` would import it later, without `import_lock`
+import encodings.idna  # noqa: F401 - `socket` would import it at the first request
 import io
 import json
 import socket
@@ -28,20 +28,17 @@ from heliograph.otel._delivery.http_settings import (
     create_pool_manager,
     find_proxy,
 )
+from heliograph.otel._delivery.otlp_responses import read_message, read_response
 from heliograph.otel._delivery.protobuf import format_server_message
-from heliograph.otel._process.gevent_support import update_urllib3_ssl_context
-from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._settings.variable_parsing import without_password
 lazy from heliograph.otel._delivery.http_session import SessionClient
-lazy from heliograph.otel._settings.configuration import Destination, Signal
+lazy from heliograph.otel._settings.configuration import Destination
 
 _PROTOBUF_CONTENT_TYPE: Final = "application/x-protobuf"
 _PROTOBUF_CONTENT_TYPES: Final = frozenset({_PROTOBUF_CONTENT_TYPE, "application/protobuf"})
 _OTLP_CONTENT_TYPES: Final = _PROTOBUF_CONTENT_TYPES | {"application/json"}
 # Loki labels its protobuf messages as an octet stream, but that may also be anything else.
 _BINARY_CONTENT_TYPES: Final = _PROTOBUF_CONTENT_TYPES | {"application/octet-stream"}
-# No fields, or an empty `partial_success`. These need no parser, which is slow to import.
-_FULL_SUCCESS: Final = (b"", b"\x0a\x00")
 _RETRYABLE_STATUSES: Final = frozenset({429, 502, 503, 504})
 _HTTP_CONTENT_TOO_LARGE: Final = 413
 # A gRPC server starts by sending an HTTP/2 SETTINGS frame. After three length bytes, its header has
@@ -60,13 +57,11 @@ class HttpExporter:
 
     def __init__(
         self,
-        signal: Signal,
         destination: Destination,
         user_agent: str,
         session: SessionClient | None = None,
     ) -> None:
         self._session = session
-        self._signal: Signal = signal
         self._destination = destination
         self._connections = _ConnectionTracker()
         self._headers = HTTPHeaderDict(
@@ -76,7 +71,7 @@ class HttpExporter:
         self._setup_failure: ExportResult | None = None
         try:
             self._prepare(destination)
-        except OSError:
+        except OSError, ImportError:
             raise  # the caller retries, because a lack of file descriptors is temporary
         except Exception as failure:  # noqa: BLE001 - such as an invalid proxy URL
             self._setup_failure = _unsendable(failure)
@@ -135,7 +130,7 @@ class HttpExporter:
         finally:
             response.close()  # keeps the connection open if the whole body was read
             response.release_conn()
-        return _classify_response(self._signal, response, body)
+        return _classify_response(response, body)
 
     def close(self) -> None:
         self._connections.close()
@@ -156,10 +151,10 @@ def _read_body(response: BaseHTTPResponse) -> bytes:
     return bytes(body)
 
 
-def _classify_response(signal: Signal, response: BaseHTTPResponse, body: bytes) -> ExportResult:
+def _classify_response(response: BaseHTTPResponse, body: bytes) -> ExportResult:
     status = response.status
     if 200 <= status < 300:
-        return _classify_success(signal, response, body)
+        return _classify_success(response, body)
     error_code = f"http_{status}"
     text = f"HTTP status {status} {response.reason or ''}".rstrip()
     if reason := _error_message(_content_type(response), body):
@@ -181,27 +176,20 @@ def _error_message(content_type: str, body: bytes) -> str:
     """Return the server's error message as one line, or "" if there is no readable one."""
     message = ""
     if content_type in _BINARY_CONTENT_TYPES:
-        with suppress(Exception):  # a proxy's response may not be a valid `Status` message
-            with import_lock:
-                from heliograph.otel._delivery.otlp_messages import read_error
-            message = read_error(body)
+        with suppress(ValueError):  # a proxy's response may not be a valid `Status` message
+            message = read_message(body)
     # The Collector's response to plain HTTP on a TLS port has no content type.
     elif content_type in {"text/plain", "application/json", ""}:
         message = body.decode(errors="replace")
     return format_server_message(message)
 
 
-def _classify_success(signal: Signal, response: BaseHTTPResponse, body: bytes) -> ExportResult:
+def _classify_success(response: BaseHTTPResponse, body: bytes) -> ExportResult:
     content_type = _content_type(response)
-    if body not in _FULL_SUCCESS and content_type in {*_BINARY_CONTENT_TYPES, "text/html"}:
-        try:
-            with import_lock:
-                from heliograph.otel._delivery.otlp_messages import read_response
-        except Exception as failure:  # noqa: BLE001 - importing runs arbitrary code
-            return _classify_unreadable_success(response, failure)  # a retry would duplicate data
+    if content_type in {*_BINARY_CONTENT_TYPES, "text/html"}:
         # A server that responds 200 to everything isn't a collector, and would silently lose data.
         try:
-            return read_response(signal, body)
+            return read_response(body)
         except ValueError as failure:
             if content_type != "application/octet-stream":
                 text = "the response is a web page" if content_type == "text/html" else str(failure)
@@ -377,7 +365,6 @@ class _ConnectionTracker:
         class Connection(base):  # type: ignore[misc] # depends on the scheme and the proxy
             def connect(self) -> None:
                 connections.register(self)
-                update_urllib3_ssl_context()
                 super().connect()
                 connections.raise_if_closed()
 

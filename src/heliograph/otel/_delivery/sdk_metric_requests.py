@@ -3,14 +3,24 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
-from opentelemetry.exporter.otlp.proto.common.metrics_encoder import encode_metrics
+lazy from opentelemetry.exporter.otlp.proto.common.metrics_encoder import encode_metrics
 
+from heliograph._util.preloading import preload
 from heliograph.otel._delivery.point_labels import label_points
+from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._recording.encodable import Encodable, is_encodable
+
+
+def load_encoder() -> Callable[[Any], bytes]:
+    """Return `encode_sdk_metrics`, once the SDK's encoder and protobuf are imported."""
+    with import_lock:
+        preload(encode_metrics)
+    return encode_sdk_metrics
 
 
 def encode_sdk_metrics(batch: Any) -> bytes:

@@ -7,9 +7,15 @@ import gzip
 import zlib
 from typing import Protocol
 
+from heliograph._util.import_errors import Extra
+from heliograph._util.preloading import preload
 from heliograph.otel._delivery.delivery_policy import ExportResult, ExportStatus
+from heliograph.otel._process.gevent_support import keep_urllib3_patchable
 from heliograph.otel._process.lazy_imports import import_lock, require_installed
 lazy from heliograph.otel._delivery.credential_providers import AuthenticatedExporter
+lazy from heliograph.otel._delivery.grpc_transport import GrpcExporter
+lazy from heliograph.otel._delivery.http_settings import preload_settings
+lazy from heliograph.otel._delivery.http_transport import HttpExporter
 lazy from heliograph.otel._settings.configuration import Destination, Signal
 
 
@@ -24,10 +30,12 @@ class Exporter(Protocol):
 
 
 class _LazyHttpExporter:
-    """Imports the HTTP client and creates the exporter when the first request is sent."""
+    """Loads the HTTP client immediately, but reads the proxy settings at the first request."""
 
-    def __init__(self, signal: Signal, destination: Destination, user_agent: str) -> None:
-        self._signal: Signal = signal
+    def __init__(self, destination: Destination, user_agent: str) -> None:
+        with Extra("otel", "heliograph.otel"):
+            preload(HttpExporter)
+        preload_settings(destination)
         self._destination: Destination = destination
         self._user_agent: str = user_agent
         self._exporter: Exporter | None = None
@@ -35,12 +43,10 @@ class _LazyHttpExporter:
 
     def export(self, request: bytes) -> ExportResult:
         if self._exporter is None:
-            # Creating the exporter may import requests, so it needs the lock too.
+            # This imports requests if the application has configured a proxy since `configure`.
             with import_lock:
                 try:
-                    from heliograph.otel._delivery.http_transport import HttpExporter
-
-                    self._exporter = HttpExporter(self._signal, self._destination, self._user_agent)
+                    self._exporter = HttpExporter(self._destination, self._user_agent)
                 except Exception as failure:  # noqa: BLE001 - importing runs arbitrary code
                     return import_failure(failure)
             if self._closed:  # `close` was called during the import
@@ -86,17 +92,15 @@ class Poster:
         # gRPC does its own compression.
         self._compression = "none" if destination.protocol == "grpc" else destination.compression
         self._exporter: Exporter
+        keep_urllib3_patchable()
         require_installed("google.protobuf", "google.rpc", "opentelemetry.proto")
         if destination.credential_provider is not None:
             self._exporter = AuthenticatedExporter(signal, destination, user_agent)
         elif destination.protocol == "grpc":
-            # Imported now, because gRPC's fork hooks have to be registered before ours.
-            from heliograph.otel._delivery.grpc_transport import GrpcExporter
-
+            # This imports gRPC, whose fork hooks have to be registered before ours.
             self._exporter = GrpcExporter(signal, destination, user_agent)
         else:
-            require_installed("urllib3", "certifi")
-            self._exporter = _LazyHttpExporter(signal, destination, user_agent)
+            self._exporter = _LazyHttpExporter(destination, user_agent)
 
     def post(self, request: bytes, items: int = 0) -> ExportResult:  # noqa: ARG002 - for the disk buffer
         """Make one attempt to send a request. This never raises."""

@@ -10,7 +10,11 @@ from __future__ import annotations
 import queue
 import sys
 import threading
+from functools import cache
+from importlib.util import find_spec
 from typing import Any, Final
+
+from heliograph._util.import_hooks import ImportHook
 
 _GET_IDENT_AT_IMPORT: Final = threading.get_ident
 
@@ -32,15 +36,36 @@ def create_inbox() -> queue.SimpleQueue[Any]:
     return queue.SimpleQueue()
 
 
-def update_urllib3_ssl_context() -> None:
-    """Give urllib3 gevent's `SSLContext` class, if urllib3 was imported before the patch.
+@cache  # subscribes only once
+def keep_urllib3_patchable() -> None:
+    """Give urllib3 gevent's `SSLContext` as soon as gevent patches `ssl`, if it ever does.
 
-    That happens if the master process has exported before it forks a worker. Once `ssl` is patched,
-    the original class raises `RecursionError`.
+    urllib3 keeps references to the original class. gevent would warn about them, and all HTTPS
+    requests, including the application's own, would raise `RecursionError`.
     """
-    monkey: Any = sys.modules.get("gevent.monkey")
-    urllib3_ssl: Any = sys.modules.get("urllib3.util.ssl_")
-    if not (hasattr(monkey, "get_original") and monkey.is_module_patched("ssl")):
-        return
-    if getattr(urllib3_ssl, "SSLContext", None) is monkey.get_original("ssl", "SSLContext"):
-        urllib3_ssl.SSLContext = sys.modules["ssl"].SSLContext
+    if "gevent" in sys.modules or find_spec("gevent") is not None:
+        _import_hook.install()
+        _import_hook.notify_imported()
+
+
+def _subscribe(gevent_events: Any) -> None:
+    _import_hook.uninstall()
+
+    def on_event(event: Any) -> None:
+        if (
+            isinstance(event, gevent_events.GeventDidPatchModuleEvent)
+            and event.module_name == "ssl"
+        ):
+            _replace_ssl_context(event.source.orig_SSLContext, event.source.SSLContext)
+
+    gevent_events.subscribers.append(on_event)
+
+
+def _replace_ssl_context(original: type, patched: type) -> None:
+    for name in "urllib3.util", "urllib3.util.ssl_":
+        module: Any = sys.modules.get(name)
+        if getattr(module, "SSLContext", None) is original:
+            module.SSLContext = patched
+
+
+_import_hook: Final = ImportHook({"gevent.events": _subscribe})

@@ -1,15 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Support for imports that are deferred to a background thread, such as those of the first export.
+"""Support for the rare imports that setup can't foresee, and that a background thread may run.
 
-`configure` only checks that the HTTP client is installed, because `gunicorn -k gevent --preload`
-applies gevent's patches afterward. If urllib3 were already imported, every worker would print a
-warning, and the application's own HTTPS requests would raise `RecursionError`. protobuf is
-imported in the same way, because most processes never receive a response that needs it.
+Examples are requests, for a proxy that the application configures later, and the catalog loader,
+for a library that is imported later.
 """
 
 from __future__ import annotations
 
 import logging  # noqa: F401 - registers its fork hook
+from functools import cache
 from importlib.util import find_spec
 from threading import RLock
 from typing import Final
@@ -36,6 +35,7 @@ def is_importing() -> bool:
     return False
 
 
+@cache  # a forked child may be unable to read the installation
 def require_installed(*modules: str) -> None:
     """Check that modules of the `otel` extra are installed, without importing them.
 

@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Once setup has returned, no event, scrape, exit, signal or fork imports a module.
+
+Each program makes all imports fail after its setup, as they do in a daemon that has dropped its
+privileges or whose release directory was deleted.
+"""
+
+from __future__ import annotations
+
+import signal
+import sys
+
+import pytest
+
+from tests.support.exporting import run_script
+from tests.support.scripted_collector import RESPONSE_TYPES, Response, serve_otlp_http
+from tests.support.timeouts import WAIT_TIMEOUT_S
+
+pytestmark = [
+    pytest.mark.thorough,
+    pytest.mark.skipif(sys.platform == "win32", reason="needs fork and signals"),
+]
+
+PROLOGUE = """
+import os, signal, socket, sys, threading
+import heliograph
+"""
+# The standard library decorates tracebacks with these, and does without them if it has to.
+OPTIONAL_FOR_TRACEBACKS = {"_colorize", "ast", "tokenize"}
+BLOCK_IMPORTS = """
+class Unreadable:
+    def find_spec(self, name, *_):
+        if name in sys.builtin_module_names:
+            return None
+        os.write(1, f"imported {name}\\n".encode())
+        raise ModuleNotFoundError(f"No module named {name!r}", name=name)
+
+sys.meta_path.insert(0, Unreadable())
+"""
+WORKLOAD = """
+def work(name):
+    with heliograph.bind(tenant="acme", client=object()), heliograph.span(name, {"id": 7}):
+        heliograph.execute("mail.sent", {"size": 1.5}, {"url": "https://a.example/?token=x"})
+    try:
+        with heliograph.span("job.failed"):
+            {}["key"]
+    except KeyError:
+        if "logging" in sys.modules:
+            sys.modules["logging"].getLogger("job").exception("the job failed")
+
+def scrape(port):
+    with socket.socket() as connection:
+        connection.connect(("127.0.0.1", port))
+        connection.sendall(b"GET /metrics HTTP/1.0\\r\\n\\r\\n")
+        assert b"\\nmail_sent_total" in connection.makefile("rb").read()
+
+signal.signal(signal.SIGUSR1, lambda *_: work("job.signaled"))
+signal.raise_signal(signal.SIGUSR1)
+work("job.run")
+if "server" in globals():
+    scrape(server.port)
+"""
+FORK = """
+if os.fork() == 0:
+    work("job.forked")
+    sys.exit()
+assert os.wait()[1] == 0
+"""
+SIGTERM = """
+signal.raise_signal(signal.SIGTERM)
+threading.Event().wait()
+"""
+CONFIGURE = f"""
+from heliograph import metrics, otel, web
+sent = metrics.counter("mail.sent", event="mail.sent")
+otel.configure(metrics=[sent], undeclared="export", exit_timeout={WAIT_TIMEOUT_S}, {{options}})
+server = web.serve(0)
+"""
+OBSERVABLE = """
+from opentelemetry.metrics import Observation, get_meter
+get_meter("pool").create_observable_gauge("pool.size", [lambda _: [Observation(3)]])
+"""
+EXPORTING_SETUPS = {
+    "defaults": CONFIGURE.format(options=""),
+    "compression": CONFIGURE.format(options="compression='gzip'"),
+    "disk buffer": CONFIGURE.format(options="disk_buffer='buffer'"),
+    "multiprocess metrics": CONFIGURE.format(options="multiprocess_dir='workers'"),
+    "auto-instrumentation": CONFIGURE.format(options="auto_instrument=True") + OBSERVABLE,
+}
+EVENTS = ["mail.sent", "job.run.stop", "job.failed.exception"]
+ATTACH = f"""
+from heliograph import handlers
+heliograph.attach_many("output", {EVENTS}, handlers.{{handler}})
+"""
+LOCAL_SETUPS = {
+    "failing handler": f"heliograph.attach_many('h', {EVENTS}, lambda *_: 1 / 0)",
+    "console": ATTACH.format(handler="Console()"),
+    "log line": ATTACH.format(handler="LogLine()"),
+    "JSON lines": ATTACH.format(handler="json_line, {'path': 'events.jsonl'}"),
+    "no endpoint": CONFIGURE.format(options="endpoint='none'"),
+    "instrument": "from heliograph import otel; otel.instrument(undeclared='export')",
+    "aggregate": """
+from heliograph import metrics, web
+aggregate = metrics.Aggregate([metrics.counter("mail.sent", event="mail.sent")])
+aggregate.attach()
+server = web.serve(0)
+""",
+}
+
+
+@pytest.fixture
+def collector():
+    """A collector that responds to spans with a warning, which the exporter has to parse."""
+    warning = RESPONSE_TYPES["traces"](partial_success={"error_message": "quota is low"})
+    bodies = {"traces": warning.SerializeToString()}
+    with serve_otlp_http() as server:
+        server.choose_response = lambda signal, _request: Response(body=bodies.get(signal, b""))
+        yield server
+
+
+def imported_modules(output: str) -> set[str]:
+    names = {line.split()[1] for line in output.splitlines() if line.startswith("imported ")}
+    return names - OPTIONAL_FOR_TRACEBACKS
+
+
+def test_blocked_import_is_noticed():
+    completed = run_script(PROLOGUE + BLOCK_IMPORTS + "import colorsys", exit_code=1)
+
+    assert "colorsys" in imported_modules(completed.stdout)
+
+
+@pytest.mark.parametrize("setup", LOCAL_SETUPS)
+def test_events_and_scrapes_import_nothing(setup, tmp_path):
+    script = PROLOGUE + LOCAL_SETUPS[setup] + BLOCK_IMPORTS + WORKLOAD + FORK
+
+    completed = run_script(script, cwd=tmp_path)
+
+    assert not imported_modules(completed.stdout)
+
+
+@pytest.mark.parametrize(
+    ("ending", "exit_code", "spans"),
+    [(FORK, 0, {"job.forked"}), (SIGTERM, -signal.SIGTERM, set())],
+    ids=["fork and exit", "SIGTERM"],
+)
+@pytest.mark.parametrize("setup", EXPORTING_SETUPS)
+def test_export_imports_nothing(collector, setup, ending, exit_code, spans, tmp_path):
+    script = PROLOGUE + EXPORTING_SETUPS[setup] + BLOCK_IMPORTS + WORKLOAD + ending
+
+    completed = run_script(
+        script,
+        cwd=tmp_path,
+        export_to=collector,
+        exit_code=exit_code,
+        OTEL_PYTHON_DISABLED_INSTRUMENTATIONS="*",
+    )
+
+    assert not imported_modules(completed.stdout)
+    exported = {span.name for span in collector.accepted("traces")}
+    assert exported == {"job.run", "job.signaled", "job.failed", *spans}
+    assert collector.accepted("metrics")
+    assert "Traceback" not in completed.stderr.replace("the job failed\nTraceback", "")
