@@ -32,7 +32,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         # The command's imports take about a second, during which a SIGHUP would kill the gateway.
         SIGNALS.hold()
     try:
-        from heliograph._cli.root import root
+        from heliograph._cli.root import root  # noqa: PLC0415 - needs an extra
     except ModuleNotFoundError as error:
         if error.name != "click":
             raise

@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal  # noqa: TID251 - not for imports
 
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord

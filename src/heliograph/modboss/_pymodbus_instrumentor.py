@@ -17,11 +17,14 @@ from typing import Any, Final
 
 from heliograph import EMPTY, Error, Ok
 from heliograph._util.import_hooks import ImportHook
+from heliograph._util.preloading import preload
 from heliograph.modboss._links import function_codes as fc
 from heliograph.modboss._links.client_interface import FUNCTIONS, OBJECTS
+lazy from heliograph.modboss._engine.attempts import has_handlers
+lazy from heliograph.modboss._links.pymodbus_client import reported
 lazy from heliograph.modboss._links.pymodbus_compat import fault_of, server_of
 lazy from heliograph.modboss._links.request_reporter import emit_failure
-lazy from heliograph.modboss.events import SERVE
+lazy from heliograph.modboss.events import READ_CALLBACK, REQUEST_FAILED, SERVE, WRITE_CALLBACK
 
 SCHEMA: Final = "pymodbus"
 """The schema name in the events, since direct pymodbus requests have no schema."""
@@ -126,9 +129,7 @@ def _wrap_server_send(send: Callable[..., Any]) -> Callable[..., Any]:
 
 def _wrap_request_handler(handle: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap a server's request handler to emit a span for each request."""
-    from heliograph.modboss._engine.attempts import has_handlers
-    from heliograph.modboss._links.pymodbus_compat import fault_of, server_of
-
+    preload(has_handlers, server_of)
     span: Any = SERVE
 
     @wraps(handle)
@@ -168,10 +169,7 @@ def _wrap_request_handler(handle: Callable[..., Any]) -> Callable[..., Any]:
 
 def _wrap_execute(execute: Callable[..., Any], *, is_async: bool) -> Callable[..., Any]:
     """Wrap a client's `execute`, which all requests pass through, to emit a span for each."""
-    # These modules import pymodbus, which the application has loaded by now.
-    from heliograph.modboss._engine.attempts import has_handlers
-    from heliograph.modboss._links.pymodbus_client import reported
-    from heliograph.modboss.events import READ_CALLBACK, REQUEST_FAILED, WRITE_CALLBACK
+    preload(has_handlers, reported, READ_CALLBACK, server_of, emit_failure)
 
     async def execute_async(span: Any, client: Any, *args: Any, **options: Any) -> Any:
         with _request_span(span, client, _find_request(args, options)) as responses:

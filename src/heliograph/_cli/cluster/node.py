@@ -232,7 +232,7 @@ def _run(main: Coroutine[Any, Any, None]) -> None:
     if find_spec("uvloop") is None:
         asyncio.run(main)
         return
-    import uvloop
+    import uvloop  # noqa: PLC0415 - an optional package
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         runner.run(main)

@@ -239,7 +239,7 @@ def _with_unique_names(
 def _existing_entries(file: Path) -> Mapping[str, _GatewayEntry]:
     """Return the devices in a gateway file by name, if the file exists."""
     try:
-        from heliograph.apps.gateway import load
+        from heliograph.apps.gateway import load  # noqa: PLC0415 - needs an extra
     except ImportError:
         return {}  # reported by `_add_to_gateway`
     configured = load(file).devices if file.exists() else {}
@@ -269,11 +269,11 @@ def _add_to_gateway(
     ctx: click.Context, file: Path, devices: Sequence[ConfiguredDevice], output: Output
 ) -> None:
     try:
-        from heliograph.apps.gateway._config.imported_devices import (
+        from heliograph.apps.gateway._config.imported_devices import (  # noqa: PLC0415 - needs an extra
             imported_entries,
             names_with_capped_interval,
         )
-        from heliograph.apps.gateway._config.new_file import new_file
+        from heliograph.apps.gateway._config.new_file import new_file  # noqa: PLC0415 - needs an extra
     except ImportError as error:
         output.note(f"{file} is not written: {error}")
         return

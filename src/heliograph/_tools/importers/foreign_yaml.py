@@ -179,7 +179,7 @@ def read_yaml(text: str, path: Path) -> Any:
 def _parse(text: str, path: Path, includes: _Includes, *, is_root: bool = False) -> tuple[Any, int]:
     """Return a file's contents, and the number of values after expanding aliases and includes."""
     with Extra("modbus", "reading YAML"):
-        import yaml
+        import yaml  # noqa: PLC0415 - an optional package
 
     try:
         loader = yaml.SafeLoader(text)

@@ -108,7 +108,7 @@ def _split_table(name: str, lines: list[str], overrides: Overrides) -> Sheet:
 
 def _read_workbook(path: Path) -> list[Sheet]:
     with Extra("modbus", "reading workbooks"):
-        from openpyxl import load_workbook
+        from openpyxl import load_workbook  # noqa: PLC0415 - an optional package
     try:
         with zipfile.ZipFile(path) as archive:
             size = sum(member.file_size for member in archive.infolist())
@@ -152,7 +152,7 @@ def _merged_ranges(sheet: Any) -> Iterator[tuple[Any, ...]]:
     openpyxl only exposes them when it also loads all styles, which takes minutes for a workbook
     converted from a PDF.
     """
-    from openpyxl.utils import range_boundaries
+    from openpyxl.utils import range_boundaries  # noqa: PLC0415 - an optional package
 
     with sheet._get_source() as source:
         for match in re.finditer(rb'mergeCell [^>]*\bref="([A-Z0-9:]+)"', source.read()):

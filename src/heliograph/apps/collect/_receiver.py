@@ -116,7 +116,7 @@ class Receiver:
         self._grpc: OtlpGrpcServer | None = None
         try:
             if grpc is not None:
-                from heliograph.apps.collect._grpc_server import OtlpGrpcServer
+                from heliograph.apps.collect._grpc_server import OtlpGrpcServer  # noqa: PLC0415 - needs an extra
 
                 self._grpc = OtlpGrpcServer(self.intake, grpc.host, grpc.port)
                 self.grpc = Address(grpc.host, self._grpc.port)

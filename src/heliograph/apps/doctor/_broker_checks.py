@@ -84,7 +84,7 @@ def _diagnose_broker(error: Exception, started_at: float) -> tuple[str, str]:
 
 async def _check_home_assistant(url: str, token: str, timeout_s: float) -> Finding:
     """Verify the access token, which the gateway itself only uses after the next full hour."""
-    from websockets.exceptions import WebSocketException
+    from websockets.exceptions import WebSocketException  # noqa: PLC0415 - an optional package
 
     fix = "check mqtt.home_assistant.url, and that Home Assistant is running"
     try:

@@ -66,7 +66,7 @@ def run_process(
         set_option(_M_ARENA_MAX, 1)
     factory = None
     if find_spec("uvloop") is not None:
-        import uvloop
+        import uvloop  # noqa: PLC0415 - an optional package
 
         factory = uvloop.new_event_loop
     with asyncio.Runner(loop_factory=factory) as runner:

@@ -37,7 +37,7 @@ async def open_serial(
 ) -> asyncio.BaseTransport:
     """Open a serial port using pymodbus's asyncio serial transport."""
     try:
-        from pymodbus.transport.serialtransport import create_serial_connection
+        from pymodbus.transport.serialtransport import create_serial_connection  # noqa: PLC0415 - an optional package
     except ImportError as missing:
         text = f"serial lines need pymodbus: {manual_hint('modbus')}"
         raise ModuleNotFoundError(text, name="pymodbus") from missing

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import partial, wraps
 from inspect import iscoroutinefunction
 from typing import Any, Final
+lazy from asyncio import CancelledError
 
 from opentelemetry.trace import INVALID_SPAN
 
@@ -73,8 +74,6 @@ def cover_flask_requests(application: Any) -> None:
 @hook("request_boundaries")
 def cover_django_requests() -> None:
     """Make Django's spans cover disconnects, errors in middleware and streamed bodies."""
-    from asyncio import CancelledError
-
     from django.core.signals import got_request_exception  # type: ignore[import-untyped] # no stubs
     from django.http import HttpResponse  # type: ignore[import-untyped] # no stubs
     from opentelemetry.instrumentation.django.middleware import otel_middleware

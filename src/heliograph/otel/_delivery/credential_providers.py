@@ -60,7 +60,7 @@ class AuthenticatedExporter:
         # The call may wait for a token service, so it must not hold up a fork.
         credentials = provider()
         if destination.protocol == "grpc":
-            import grpc
+            import grpc  # noqa: PLC0415 - an optional package
 
             _check_type(credentials, grpc.ChannelCredentials)
             return GrpcExporter(self._signal, destination, self._user_agent, credentials)

@@ -6,7 +6,7 @@ from __future__ import annotations
 import socket
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Literal
+from typing import TYPE_CHECKING, Any, Final, Literal  # noqa: TID251 - for an optional package
 
 import anyio
 
@@ -185,7 +185,7 @@ class _DnsClient:
         return await anyio.to_thread.run_sync(self._query, name, kind, abandon_on_cancel=True)
 
     def _query(self, name: str, kind: str) -> list[Any]:
-        import dns.exception
+        import dns.exception  # noqa: PLC0415 - an optional package
 
         try:
             response = self._resolver().resolve(name, kind, lifetime=_QUERY_TIMEOUT_S)
@@ -194,8 +194,8 @@ class _DnsClient:
         return [*response]
 
     def _resolver(self) -> Resolver:
-        import dns.nameserver
-        import dns.resolver
+        import dns.nameserver  # noqa: PLC0415 - an optional package
+        import dns.resolver  # noqa: PLC0415 - an optional package
 
         resolver = dns.resolver.Resolver(configure=not self._nameservers)
         if self._nameservers:
@@ -231,7 +231,7 @@ def _parse_nameserver(text: str) -> tuple[str, int]:
 
 def _require_dnspython() -> None:
     try:
-        import dns.resolver  # noqa: F401 - only checks that the package is installed
+        import dns.resolver  # noqa: F401, PLC0415 - only checks that the package is installed
     except ImportError as missing:
         raise ImportError(
             f"SRV records and custom name servers need dnspython: {install_hint('dns')}",

@@ -26,6 +26,9 @@ from heliograph.erlang.errors import reason_of
 from heliograph.partisan.discovery._sources import Found, Source
 from heliograph.partisan.errors import ListenError, NodeClosedError
 
+if sys.platform != "win32":
+    import fcntl
+
 _MAX_ADDRESS_BYTES: Final = 256
 _CLAIM_FLAGS: Final = os.O_RDWR | os.O_CREAT | getattr(os, "O_NOFOLLOW", 0)
 
@@ -156,8 +159,6 @@ class WorkerDirectory(Source):
 def _lock(file: int, *, exclusive: bool, wait: bool = False) -> None:
     """Lock a file. Without `wait`, raise `BlockingIOError` if it is locked already."""
     if sys.platform != "win32":
-        import fcntl
-
         operation = fcntl.LOCK_EX if exclusive else fcntl.LOCK_SH
         fcntl.flock(file, operation if wait else operation | fcntl.LOCK_NB)
 
