@@ -147,18 +147,14 @@ def _wrap_request_handler(handle: Callable[..., Any]) -> Callable[..., Any]:
         if peers and isinstance(peers[0], tuple) and peers[0]:
             metadata["client_address"] = peers[0][0]
         responses: list[Any] = []
-        token = _responses.set(responses)
-        try:
-            with span.opened(metadata) as call:
-                result = await handle(self, *args, **options)
-                if not responses and metadata["unit_id"]:  # a broadcast to unit 0 has no response
-                    call.fill(EMPTY, {"result": Error("unanswered")})
-                elif responses and (fault := fault_of(responses[0], "")) is not None:
-                    call.fill(EMPTY, {"result": Error(fault.reason), **fault.details})
-                else:
-                    call.fill(EMPTY, {"result": Ok(None)})
-        finally:
-            _responses.reset(token)
+        with _responses.set(responses), span.opened(metadata) as call:
+            result = await handle(self, *args, **options)
+            if not responses and metadata["unit_id"]:  # a broadcast to unit 0 has no response
+                call.fill(EMPTY, {"result": Error("unanswered")})
+            elif responses and (fault := fault_of(responses[0], "")) is not None:
+                call.fill(EMPTY, {"result": Error(fault.reason), **fault.details})
+            else:
+                call.fill(EMPTY, {"result": Ok(None)})
         return result
 
     return serving
@@ -185,12 +181,11 @@ def _wrap_execute(execute: Callable[..., Any], *, is_async: bool) -> Callable[..
             return execute(self, *args, **options)
         if is_async:
             return execute_async(span, self, *args, **options)
-        with _request_span(span, self, _find_request(args, options)) as responses:
-            token = reported.set(True)  # since 3.17, the client may delegate to an async one
-            try:
-                responses.append(execute(self, *args, **options))
-            finally:
-                reported.reset(token)
+        with (
+            _request_span(span, self, _find_request(args, options)) as responses,
+            reported.set(True),  # since 3.17, the client may delegate to an async one
+        ):
+            responses.append(execute(self, *args, **options))
         return responses[0]
 
     return observed

@@ -21,8 +21,5 @@ is_reading: Final = _is_reading.get
 
 def read_guarded[T](read: Callable[..., T], *arguments: Any) -> T:
     """Call a function that converts the application's values."""
-    token = _is_reading.set(True)
-    try:
+    with _is_reading.set(True):
         return read(*arguments)
-    finally:
-        _is_reading.reset(token)

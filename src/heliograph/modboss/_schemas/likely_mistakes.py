@@ -40,11 +40,8 @@ def tolerate_ambiguities() -> Iterator[None]:
 
     A gateway needs such a schema to revert a value that it wrote before the schema was rejected.
     """
-    token = IS_AMBIGUITY_TOLERATED.set(True)
-    try:
+    with IS_AMBIGUITY_TOLERATED.set(True):
         yield
-    finally:
-        IS_AMBIGUITY_TOLERATED.reset(token)
 
 
 def find_ambiguities(

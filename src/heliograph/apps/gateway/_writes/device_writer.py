@@ -156,9 +156,11 @@ class DeviceWriter:
         """Run a write operation. Its values count as received unless the failure rules that out."""
         self.reached.update(values)
         options |= {"retry": self._retry, "origin": unit}
-        token = WRITE_GUARD.set(self._call_guard)
         try:
-            await awrite(self.schema, to_codec_values(self.schema, dict(values)), send, **options)
+            with WRITE_GUARD.set(self._call_guard):
+                await awrite(
+                    self.schema, to_codec_values(self.schema, dict(values)), send, **options
+                )
         except WriteDroppedError:
             self.reached.clear()
             raise
@@ -169,8 +171,6 @@ class DeviceWriter:
             if not error.doubt and not isinstance(error, WriteMismatchError):
                 self.reached.difference_update(error.not_written)
             raise
-        finally:
-            WRITE_GUARD.reset(token)
 
     def _call_guard(self) -> None:
         if self.check_expiry is not None:
