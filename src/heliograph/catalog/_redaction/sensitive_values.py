@@ -39,7 +39,8 @@ _MAX_EXCEPTIONS: Final = 10_000
 _MAX_LONG_VALUES: Final = 16  # of one exception; beyond that, all lines are masked
 _MAX_LOGGED_DEPTH: Final = 3  # reaches into a list of pairs in a record's arguments
 _SCALAR_TYPES: Final = (*INERT_TYPES, *STRINGIFIED_TYPES, Enum)
-_CONTAINER_TYPES: Final = frozenset({dict, list, tuple, set})  # a subclass may be lazy
+# A subclass may be lazy.
+_CONTAINER_TYPES: Final = frozenset({dict, frozendict, list, tuple, set, frozenset})
 _EVERY_LINE: Final = Mask(key=0, clean_lines=frozenset())
 
 
@@ -240,5 +241,7 @@ def find_exceptions(
             yield value
         elif kind is Error:
             yield from find_exceptions([value.reason], depth)
-        elif depth and kind in (dict, list, tuple):
-            yield from find_exceptions([*value.values()] if kind is dict else value, depth - 1)
+        elif depth and kind in (dict, frozendict):
+            yield from find_exceptions([*value.values()], depth - 1)
+        elif depth and kind in (list, tuple):
+            yield from find_exceptions(value, depth - 1)
