@@ -21,7 +21,6 @@ from heliograph._core.declared_catalogs import declares
 from heliograph._core.protocols import Handler, OnFailure
 from heliograph._util.files.problems import FileProblem, FileProblems
 from heliograph._util.public_classes import set_module
-from heliograph.catalog._conformance import Conformance, Mode, enforce
 from heliograph.catalog._deferred_documents import is_contested, load_deferred
 from heliograph.catalog._discovery.standalone_catalogs import find_embedded
 from heliograph.catalog._mapping.exported import sensitive_keys
@@ -34,6 +33,7 @@ from heliograph.catalog._stale_references import (
     warn_about_unsafe_declarations,
 )
 from heliograph.catalog.errors import CatalogError, PatternError, Violation
+lazy from heliograph.catalog._conformance import Conformance, Mode, enforce
 lazy from heliograph.catalog._redaction.redacted_repr import build_repr_redactor
 lazy from heliograph.stream import Stream
 

@@ -24,13 +24,13 @@ from heliograph.otel._delivery.readings import (
 )
 from heliograph.otel._delivery.service_totals import LeaderElection
 from heliograph.otel._process.resource import ProcessResource, ServiceResource
-from heliograph.otel._process.worker_reports import WorkerUpkeep
 from heliograph.otel._settings.configuration import NO_ENDPOINT, Settings
 from heliograph.otel._settings.queueing import READINGS
 lazy from heliograph.metrics._shared import workers
 lazy from heliograph.metrics._shared.workers import Workers
 lazy from heliograph.otel._auto_instrumentation import providers
 lazy from heliograph.otel._auto_instrumentation.providers import LibraryMetrics
+lazy from heliograph.otel._process.worker_reports import WorkerUpkeep
 
 # How soon another worker takes over exporting multiprocess metrics after the leader has died.
 _ELECTION_INTERVAL_S: Final = 1.0

@@ -36,7 +36,6 @@ from heliograph.otel._process.deadline import Deadline
 from heliograph.otel._process.exits import is_worker_exiting
 from heliograph.otel._process.resource import ProcessResource
 from heliograph.otel._process.signals import before_serving
-from heliograph.otel._recording.tail_sampling import TailSampler, TailSampling
 from heliograph.otel._settings.backoff import Backoff
 from heliograph.otel._settings.configuration import NO_ENDPOINT, Destination, Settings, Signal
 from heliograph.otel._settings.queueing import Queueing
@@ -44,6 +43,7 @@ lazy from heliograph.otel._auto_instrumentation.providers import LibraryMetrics
 lazy from heliograph.otel._delivery.additional_exports import AdditionalExport
 lazy from heliograph.otel._delivery.disk_buffer_requests import DiskBufferRequests, DiskBufferWriter
 lazy from heliograph.otel._delivery.sdk_sender import SdkSender
+lazy from heliograph.otel._recording.tail_sampling import TailSampler, TailSampling
 lazy from heliograph.store import Store
 
 _WITHHELD: Final = "withheld"
