@@ -34,8 +34,9 @@ def annotation_of(field: Field[Any]) -> str:
 
 
 def _source_text(annotation: object) -> str:
-    """Return the text of an annotation that is a string or a `ForwardRef`."""
-    return str(getattr(annotation, "__forward_arg__", annotation))
+    """Return the text of an annotation, which may be a string, a `ForwardRef` or a type."""
+    text = getattr(annotation, "__forward_arg__", annotation)
+    return text if isinstance(text, str) else annotationlib.type_repr(text)
 
 
 def _anchor_annotations(cls: type, module: str) -> None:
