@@ -35,7 +35,11 @@ def protect_page(routes: Routes, token: GeneratedToken) -> AsgiApplication:
         elif path in login_routes:
             await with_login(scope, receive, send)
         else:
-            await respond(send, 403, {"Content-Type": "text/plain"}, _INVALID_LINK_MESSAGE)
+            # A browser shows the message, and then the login form. The URL is relative, because a
+            # proxy may have stripped a prefix.
+            root = "../" * (scope["path"].count("/") - 1) or "./"
+            headers = {"Content-Type": "text/plain", "Refresh": f"2; url={root}"}
+            await respond(send, 403, headers, _INVALID_LINK_MESSAGE)
 
     return serve
 
