@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 
-from heliograph.modboss.virtual import Refuse, VirtualDevice
+from heliograph.modboss.virtual import Refuse, Silence, VirtualDevice
 from tests.apps.demo.browser import Browser, Page
 from tests.apps.gateway.page.sample_plants import make_unresponsive, sample_plant, serve_plant
 from tests.support.gateway import RunningGateway, run_cluster, run_gateway, serve_device
@@ -119,6 +119,85 @@ async def test_enum_alarm_uses_the_display_name_and_no_number(
 
 
 @real_time
+async def test_enum_alarm_with_an_unlisted_code_is_not_compared_with_its_limit(
+    chromium: Browser, tmp_path: Path
+) -> None:
+    schema = "input_registers: {mode: {address: 0, enum: {1: heating, 2: lockout}, alarm_above: 1}}"
+    async with gateway_with_page(tmp_path, schema, {"mode": "lockout"}) as (run, device):
+        await run.wait_for_page(lambda state: state["alarms"])
+        device.set_raw("input_register", 0, [9])
+        await run.wait_for_page(lambda state: "missing" in state["devices"][0]["values"][0])
+        text = await read_page(chromium, run)
+    assert "pump: mode was in an alarm state" in text
+    assert "cannot decode 9" in text
+    assert "limit" not in text
+
+
+@real_time
+async def test_hanging_device_has_a_plain_cause(chromium: Browser, tmp_path: Path) -> None:
+    schema = "input_registers: {temp: {address: 0}, level: {address: 200}}"
+    settings = {"timeout": 0.2, "attempts": 1}
+    async with gateway_with_page(tmp_path, schema, {}, **settings) as (run, device):
+        device.inject(Silence())
+        await run.wait_for_health(lambda health: "probe" in str(health["devices"]["pump"]))
+        text = await read_page(chromium, run)
+    assert "pump is not responding\nno response within 0.2 s" in text
+    assert not re.search("probe|function", text)
+
+
+@real_time
+async def test_value_that_was_never_supplied_has_a_reason(
+    chromium: Browser, tmp_path: Path
+) -> None:
+    schema = """input_registers:
+      energy_import: {address: 0, codec: uint32, unit: W.h, missing: 0}
+      energy_export: {address: 2, codec: uint32, unit: W.h}
+      spare: {address: 4, codec: uint16, missing: 0}"""
+    async with gateway_with_page(tmp_path, schema, {}) as (run, _):
+        for fragment in ("", "#device=pump"):
+            text = await read_page(chromium, run, fragment)
+            reasons = re.findall(".*not reported", text)
+            assert reasons == ["0 or not reported", "0 or not reported", "not reported"]
+            assert "Needs attention" not in text
+
+
+@real_time
+async def test_total_that_drops_to_zero_is_not_shown_as_a_reading(
+    chromium: Browser, tmp_path: Path
+) -> None:
+    schema = "input_registers: {energy_produced: {address: 0, codec: uint32, unit: W.h}}"
+    async with gateway_with_page(tmp_path, schema, {"energy_produced": 8000}) as (run, device):
+        device["energy_produced"] = 0
+        await run.wait_for_page(lambda state: "missing" in state["devices"][0]["values"][0])
+        text = await read_page(chromium, run)
+    assert "a lifetime total of 0" in text
+    assert "was 0" not in text
+
+
+@pytest.mark.parametrize("devices", [8, 30, 70])
+def test_device_in_alarm_is_marked_wherever_it_is_listed(chromium: Browser, devices: int) -> None:
+    state = sample_plant(devices)
+    failing, responding, *_ = state["devices"]
+    for device in (failing, responding):
+        last = {"name": "return_temp", "unit": "Cel", "value": 91, "curve": [], "alarm": True}
+        device["values"].append(last)
+        alarm = {"side": "above", "limit": 80, "now": 91, "unit": "Cel", "since": state["now"]}
+        state["alarms"].append({**alarm, "device": device["name"], "value": "return_temp"})
+    make_unresponsive(failing, state["now"], 17)
+    with serve_plant(state) as url, chromium.page(url) as page:
+        page.wait("document.querySelector('#devices')")
+        page.do("document.querySelector('summary')?.click()")
+        entries = texts(page, "#devices a")
+        assert ["alarm" in entry for entry in entries[:3]] == [True, True, False]
+        assert "no response" in entries[0]
+        assert page.count(".map .raised") == (0 if devices == 8 else 2)
+        if devices == 70:
+            assert "2 devices with an alarm\n1 of 18 without values" in page.text("summary")
+        else:
+            assert "91 °C" in entries[1]
+
+
+@real_time
 async def test_missing_values_keep_their_rows_during_silent_hours(
     chromium: Browser, tmp_path: Path
 ) -> None:
@@ -171,7 +250,7 @@ def test_only_the_chart_of_the_value_in_alarm_is_colored(chromium: Browser) -> N
         assert len(set(page.do(colors))) == 2
         load["alarm"] = main.pop("alarm")
         state["alarms"][0]["value"] = "load"
-        page.wait("document.querySelector('.card .value.alarm')")
+        page.wait("document.querySelector('.card .value .alarm')")
         assert len(set(page.do(colors))) == 1
 
 
@@ -262,16 +341,18 @@ async def test_card_says_how_many_values_it_omits(chromium: Browser, tmp_path: P
         assert "of 17 values" not in await read_page(chromium, run, "#device=pump")
 
 
-def test_tile_says_how_many_values_it_omits(chromium: Browser) -> None:
+@pytest.mark.parametrize("width", [390, 1400])
+def test_tile_says_how_many_values_it_omits(chromium: Browser, width: int) -> None:
     state = sample_plant(9)
     first, second, third, *_ = state["devices"]
     first["value_count"] = 17
     second["values"].append({**second["values"][0], "name": "return_temp"})
     second["value_count"] = 5
     third["value_count"] = 4
-    with serve_plant(state) as url, chromium.page(url) as page:
+    with serve_plant(state) as url, chromium.page(url, width=width) as page:
         page.wait("document.querySelector('.tile')")
         assert texts(page, ".tile .omitted") == ["4 of 17 values", "4 of 5 values"]
+        assert all(value["name"] in page.text(".tile") for value in first["values"])
 
 
 @real_time

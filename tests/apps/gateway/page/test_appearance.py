@@ -53,6 +53,37 @@ FIND_LOW_CONTRAST = """(() => {
     return [...failures];
 })()"""
 
+# Lists the texts that extend beyond a box that contains them, and the numbers that span two lines.
+FIND_CUT_TEXTS = """(() => {
+    const failures = new Set();
+    const texts = document.createTreeWalker(document.querySelector("main"), NodeFilter.SHOW_TEXT);
+    while (texts.nextNode()) {
+        const node = texts.currentNode;
+        if (!node.data.trim() || !node.parentElement.checkVisibility()) continue;
+        const range = new Range();
+        range.selectNode(node);
+        const text = range.getBoundingClientRect();
+        for (let parent = node.parentElement; parent; parent = parent.parentElement) {
+            if (["inline", "contents"].includes(getComputedStyle(parent).display)) continue;
+            const box = parent.getBoundingClientRect();
+            const overflow = Math.max(box.left - text.left, text.right - box.right);
+            if (overflow > 1 || text.bottom - box.bottom > 4) failures.add(node.data);
+        }
+        const lines = new Set([...range.getClientRects()].map((line) => line.top));
+        if (/^[\\d,.]+$/.test(node.data) && lines.size > 1) failures.add(node.data);
+    }
+    return [...failures];
+})()"""
+LONG_VALUES = [
+    {"unit": "", "value": "Compressor running", "curve": []},
+    {"unit": "W.h", "value": 123_456_700},
+    {"unit": "", "value": "Waiting for the minimum off time after defrosting", "curve": []},
+    {"unit": "m3/h", "value": 123_456_789_012_345},
+    {"unit": "", "value": "low_water_pressure, flue_gas_overtemperature", "curve": []},
+    {"unit": "kilograms per square meter", "value": -1234.5},
+    {"unit": "", "value": "c0ffee" * 12, "curve": []},
+]
+
 
 def view_scripts(page: Page) -> list[str]:
     """Wait for the page, and return the scripts that open its overview and a device's details."""
@@ -95,6 +126,48 @@ def test_disconnected_page_does_not_overflow_and_is_legible(chromium: Browser) -
         for dark in (False, True):
             page.prefer(dark=dark)
             assert (dark, page.do(FIND_LOW_CONTRAST)) == (dark, [])
+
+
+@pytest.mark.parametrize("devices", [3, 8, 12, 70])
+def test_values_states_and_units_are_never_cut_off(chromium: Browser, devices: int) -> None:
+    state = sample_plant(devices, trouble=True)
+    for number, device in enumerate(state["devices"]):
+        for position, value in enumerate(device["values"]):
+            value.update(LONG_VALUES[(number + position) % len(LONG_VALUES)])
+    make_unresponsive(state["devices"][0], state["now"], 12 * 24 * 60)
+    make_unresponsive(state["devices"][1], state["now"], 12 * 24 * 60, "silent")
+
+    def assert_nothing_is_cut(page: Page) -> None:
+        for width in (320, 390, 1400):
+            page.resize(width, 800)
+            page.wait(f"window.innerWidth === {width}")
+            assert (width, page.do(FIND_CUT_TEXTS)) == (width, [])
+            assert page.do("document.documentElement.scrollWidth") <= width
+
+    with serve_plant(state) as url, chromium.page(url) as page:
+        page.wait("document.querySelector('#devices')")
+        page.do("document.querySelectorAll('summary').forEach((group) => group.click())")
+        assert page.count("#devices a") == devices
+        assert "was 123,456,700 Wh" in page.text("#devices")
+        assert_nothing_is_cut(page)
+        for device in (state["devices"][0], state["devices"][2]):
+            page.do(f"location.hash = 'device={device['name']}'")
+            page.wait(f"document.querySelector('#subject').textContent === '{device['name']}'")
+            assert_nothing_is_cut(page)
+        assert page.errors == []
+
+
+@pytest.mark.parametrize("width", [320, 390, 1400])
+def test_first_screen_shows_an_alarm_among_many_groups(chromium: Browser, width: int) -> None:
+    state = sample_plant(70, trouble=True)
+    for number, device in enumerate(state["devices"]):
+        device["group"] = f"production-hall-{number // 2}"
+    with serve_plant(state) as url, chromium.page(url, width=width, height=600) as page:
+        page.wait("document.querySelector('#needs')")
+        assert page.text(".need .what").startswith("boiler-2: flow_temp is 82.4 °C")
+        assert page.do("document.querySelector('.need').getBoundingClientRect().bottom") < 600
+        page.click("h1 a")
+        page.wait("document.querySelector('#needs').getBoundingClientRect().top < 100")
 
 
 def test_long_names_do_not_overflow(chromium: Browser) -> None:

@@ -21,6 +21,7 @@ from tests.apps.gateway.page.sample_plants import (
 from tests.support.gateway import run_gateway, serve_device
 from tests.support.ports import free_port
 from tests.support.virtual_time import real_time
+from tests.web.page.layout_checks import wait_across_reload
 
 pytestmark = pytest.mark.slow
 
@@ -333,6 +334,44 @@ def test_url_fragment_selects_a_device(chromium: Browser) -> None:
         page.wait("document.querySelectorAll('.inner a').length === 75")
 
 
+@pytest.mark.parametrize("go_back", ["document.querySelector('#back').click()", "history.back()"])
+def test_returning_from_a_device_restores_the_position(chromium: Browser, go_back: str) -> None:
+    link = "#devices a[data-key='meter-50']"
+    with (
+        serve_plant(sample_plant(60)) as url,
+        chromium.page(f"{url}#devices", width=390) as page,
+    ):
+        page.wait("document.querySelector('.tile')")
+        page.do(f'document.querySelector("{link}").scrollIntoView({{block: "center"}})')
+        position = page.do("scrollY")
+        page.click(link)
+        page.wait("document.querySelector('#subject')")
+        page.do(go_back)
+        page.wait("document.querySelector('.tile')")
+        assert page.do("scrollY") == position > 2000
+        assert page.do("document.activeElement.dataset.key") == "meter-50"
+
+        page.click(link)
+        page.wait("document.querySelector('#subject')")
+        page.click("nav a[href='#devices']")
+        page.wait("document.querySelector('.tile')")
+        assert 0 <= page.do("document.querySelector('#devices').getBoundingClientRect().top") < 100
+
+
+@real_time
+async def test_rotated_token_leads_to_the_login_form(chromium: Browser, tmp_path: Path) -> None:
+    async with (
+        serve_device(tmp_path, "input_registers: {temp: {address: 0}}") as (_, document),
+        run_gateway(tmp_path, {**document, "page": f"127.0.0.1:{free_port()}"}) as run,
+    ):
+        with await asyncio.to_thread(chromium.page, await run.page_url()) as page:
+            await asyncio.to_thread(page.wait, "document.querySelector('.card')")
+            (tmp_path / "gateway.page").unlink()
+            await run.restart()
+            await asyncio.to_thread(wait_across_reload, page, "document.querySelector('#login')")
+            assert page.do("location.pathname") == "/"
+
+
 def test_page_reports_an_outage_and_reconnects(chromium: Browser) -> None:
     state = sample_plant(3)
     port = free_port()
@@ -455,6 +494,10 @@ async def test_real_gateway_shows_a_disabled_device_and_long_integers(
             assert "twin is turned off" in page.text("#needs")
             assert "1234567890123456" in page.text("body")
             assert "1234567890123" in page.text("body").split()
+            assert "1 device," in page.text("#lines")
+            page.click(".card.disabled")
+            page.wait("document.querySelector('#about-device')")
+            assert "requests in the last" not in page.text("#about-device")
             assert page.errors == []
 
     async with serve_device(tmp_path, schema, values) as (_, document):

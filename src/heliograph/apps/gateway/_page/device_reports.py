@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 import math
+import re
 import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -40,6 +41,8 @@ _GATEWAY_EXCEPTION_CODES: Final = (10, 11)
 """The Modbus exception codes with which a converter reports an unreachable device behind it."""
 _MIN_ROUNDED_INTEGER: Final = 10**15
 """Numbers are sent with 15 digits, so a longer integer, such as a serial number, is a string."""
+_REQUEST_DETAILS: Final = re.compile(r"^.*?, function \d+ at address [^:]*: |^that was a probe.*")
+"""The parts of a link error's clauses that only say which request or probe was the latest."""
 _FAILED_STATES: Final = ("failing", "silent")
 _REQUEST_STAT_KEYS: Final = frozenset(RequestStats.__annotations__)
 
@@ -112,8 +115,11 @@ class DeviceReports:
         entry["state"] = status.state
         entry["since"] = to_ms(time.time() - duration_s)
         if status.failure:
-            entry["failure"] = status.failure
-            if (rejection := _classify_rejection(groups)) is not None:
+            rejection = _classify_rejection(groups)
+            # Only an exception response is about the addresses that were requested.
+            is_exception = isinstance(rejection, int)
+            entry["failure"] = status.failure if is_exception else _extract_cause(status.failure)
+            if rejection is not None:
                 entry["refused"] = rejection
         if status.demoted:
             entry["demoted"] = True
@@ -124,6 +130,8 @@ class DeviceReports:
         if (problem := self.slow_lines.get(str(device.transport))) is not None:
             entry["slow"] = str(problem).removeprefix("too slow: ")
         entry.update(self._describe_values(device, status, detailed=detailed))
+        if status.state == "disabled":
+            return entry  # the requests to its address are another device's
         if detailed:
             entry["tries"] = self._event_stats.recent_attempts(address)
         return {**entry, **self._event_stats.requests(address)}
@@ -165,6 +173,8 @@ class DeviceReports:
             mapping = mappings.get(name)
             group = latest_groups.get(name)
             value = None if group is None else group.values[name]
+            if name in status.missing and value == 0:
+                value = None  # a lifetime total of 0 is not a reading
             entry: ValueEntry = {
                 "name": name,
                 "unit": "" if mapping is None else mapping.unit or "",
@@ -188,6 +198,8 @@ class DeviceReports:
             if name in missing:
                 entry["missing"] = missing[name].reason
                 entry["since"] = to_ms(missing[name].since)
+            elif name in status.missing:
+                entry["unsupplied"] = True
             entries.append(entry)
         return {"values": entries, "value_count": value_count}
 
@@ -331,6 +343,12 @@ def _classify_rejection(groups: Sequence[PollGroup]) -> int | Literal["invalid"]
     if any(isinstance(failure, invalid_responses) for failure in failures):
         return "invalid"
     return None
+
+
+def _extract_cause(failure: str) -> str:
+    """Return a failure's message without the request, which changes with every attempt."""
+    clauses = (_REQUEST_DETAILS.sub("", clause) for clause in failure.split("; "))
+    return "; ".join(dict.fromkeys(filter(None, clauses)))
 
 
 def _to_json(mapping: modboss.Mapping, value: object) -> float | bool | str | None:

@@ -42,6 +42,8 @@ class ValueEntry(ValueAttributes):
     missing: NotRequired[str]
     """Why the device has had no value since `since`."""
     since: NotRequired[int]
+    unsupplied: NotRequired[bool]
+    """Present if the device has never supplied the value, which needs no attention."""
     curve: NotRequired[list[float | None]]
 
 

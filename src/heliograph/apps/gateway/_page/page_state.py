@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from heliograph import __version__
+from heliograph.apps.gateway._config.alarm_limits import labels
 from heliograph.apps.gateway._config.gateway_config import GatewayConfig
 from heliograph.apps.gateway._config.written_values import format_value
 from heliograph.apps.gateway._page.device_reports import (
@@ -315,6 +316,7 @@ class PageState:
                 "limit": alarm.limit,
                 "hysteresis": 0 if limits is None else limits.hysteresis,
                 "now": alarm.value,
+                "coded": mapping is not None and bool(labels(mapping)),
                 "unit": "" if mapping is None else mapping.unit or "",
                 "since": to_ms(alarm.since),
             }

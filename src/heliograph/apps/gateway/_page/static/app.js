@@ -33,6 +33,8 @@ let demoTimer = 0;
 const SLOW_RESPONSE_MS = 1000;
 let slowResponseTimer = null;
 const isLost = () => document.body.className === "lost";
+// The scroll position of the overview, and the key of the link, from which the user opened a device.
+let departure = null;
 const fetchState = stateFetcher();
 
 const selectedDeviceName = () => new URLSearchParams(location.hash.slice(1)).get("device");
@@ -184,7 +186,12 @@ function statusSummary() {
                 "h1",
                 { class: "big" },
                 alarms > 0 &&
-                    h("span", {}, h("b", { class: "warn" }, formatCount(alarms)), alarms === 1 ? " alarm" : " alarms"),
+                    h(
+                        "a",
+                        { href: "#needs" },
+                        h("b", { class: "warn" }, formatCount(alarms)),
+                        alarms === 1 ? " alarm" : " alarms",
+                    ),
                 implausible > 0 &&
                     h(
                         "span",
@@ -327,6 +334,7 @@ function showConnectionState(connection, error) {
 
 /** Navigates to the section or device in the URL fragment. */
 function navigate() {
+    const showedDevice = at("back") !== null;
     view.valueText = "";
     if (selectedDeviceName() !== null && at("find")) at("find").value = "";
     render();
@@ -335,9 +343,16 @@ function navigate() {
         if (plant?.details?.name !== name) pollNow();
         scrollTo(0, 0);
         at("subject")?.focus({ preventScroll: true });
+    } else if (showedDevice && departure) {
+        scrollTo(0, departure.scrollY);
+        at("main").querySelector(`a[data-key="${CSS.escape(departure.key)}"]`)?.focus({ preventScroll: true });
     } else if (location.hash.length > 1) at(location.hash.slice(1))?.scrollIntoView();
 }
 
+addEventListener("click", ({ target }) => {
+    if (target.closest("header a")) departure = null; // these links name their own destination
+    else if (at("devices")) departure = { scrollY, key: target.closest("a")?.dataset.key ?? "" };
+});
 at("skip").addEventListener("click", (event) => {
     event.preventDefault();
     (at("needs") ?? at("main")).querySelector("a, summary")?.focus();
@@ -366,7 +381,8 @@ document.addEventListener("visibilitychange", () => {
 });
 
 function showPollResult({ connection = "lost", error }) {
-    if (error?.status === 401) location.reload(); // the session has expired, so show the login form
+    // The session has expired or the link's token was rotated, so show the login form.
+    if (error?.status === 401 || error?.status === 403) location.reload();
     showConnectionState(connection, error);
     for (const timer of [slowResponseTimer, demoTimer]) clearTimeout(timer);
     slowResponseTimer = null;

@@ -27,14 +27,19 @@ function alarmEntry(plant, alarm) {
     const isCurrent = (holdsAlarm || isLabel) && plant.isCurrent(device, value);
     let hint = `${isBeyond(reading, limit) ? "" : "went "}${side} its limit of ${withUnit(limit)}`;
     if (hysteresis) hint += `; clears at ${withUnit(clearsAt)}`;
+    let text = isLabel ? formatWithUnit(value) : withUnit(reading);
     if (isLabel && (value.coded || typeof value.value === "boolean")) hint = "configured as an alarm state";
+    else if (alarm.coded) {
+        text = "in an alarm state";
+        hint = `its code was ${alarm.now}, and its current state is unknown`;
+    }
     return {
         key: `alarm ${alarm.device} ${alarm.value} ${side}`,
         chip: ["warn", "alarm"],
         to: deviceLink(alarm.device),
         value,
         since: alarm.since,
-        what: `${alarm.device}: ${value ? label(value) : alarm.value} ${isCurrent ? "is" : "was"} ${isLabel ? formatWithUnit(value) : withUnit(reading)}`,
+        what: `${alarm.device}: ${value ? label(value) : alarm.value} ${isCurrent ? "is" : "was"} ${text}`,
         hint,
     };
 }
@@ -58,7 +63,7 @@ function unresponsiveLineEntry(line, unresponsive, deviceCount) {
 function unresponsiveDeviceEntry(device, respondingCount, isOnlyDevice) {
     const advice = respondingCount
         ? `${plural(respondingCount, "other device")} on the same line ${respondingCount === 1 ? "is" : "are"} responding, so check this device's power, cable and unit ID (${device.unit}).`
-        : `${isOnlyDevice ? "It is the only device at this address" : "No other device on the same line is known to be responding"}. Check its power, cable and address.`;
+        : `${isOnlyDevice ? `It is the only device at ${shortAddress(device.line)}` : "No other device on the same line is known to be responding"}. Check its power, cable and address.`;
     return {
         key: `device ${device.name}`,
         chip: ["bad", "no response"],

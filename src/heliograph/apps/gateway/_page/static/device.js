@@ -33,7 +33,7 @@ function describeSamples(value) {
 }
 
 function valueRow(plant, device, value) {
-    const text = typeof value.value === "number" ? formatExact(value.value, value.unit) : wrappable(formatValue(value));
+    const text = typeof value.value === "number" ? formatExact(value.value, value.unit) : formatValue(value);
     // Only values that are polled less often than the rest have their own age.
     const hasSeparateAge = isSet(value.age) && !value.missing;
     const limits = [
@@ -43,7 +43,7 @@ function valueRow(plant, device, value) {
     return h(
         "div",
         {
-            class: `series${value.alarm ? " alarm" : ""}${value.secondary ? " secondary" : ""}`,
+            class: `series${value.secondary ? " secondary" : ""}`,
             "data-key": `value ${value.name}`, // the prefix distinguishes it from the IDs of its siblings
         },
         h(

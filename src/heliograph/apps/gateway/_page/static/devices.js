@@ -21,6 +21,8 @@ const STATUS_LABELS = {
 export const MAX_CARDS = 8;
 export const MAX_TILES = 60;
 const VALUES_PER_TILE = 4;
+/** A value with more characters gets a smaller font where values are shown large. */
+const MAX_SHORT_VALUE_CHARS = 8;
 /** The number of columns for each number of cards, which keeps the rows evenly filled. */
 const CARD_COLUMNS = [0, 1, 2, 3, 4, 3, 3, 4, 4];
 
@@ -43,8 +45,14 @@ export const gatewayColor = (plant, gateway) =>
 export const age = (plant, device) =>
     typeof device.age === "number" ? formatAge(plant.time - plant.now + 1000 * device.age) : "";
 
+/** Marks an alarm and implausible values. An alarm stays raised while its device is failing or asleep. */
+const warningChips = (plant, device) => [
+    plant.hasAlarm(device) && h("span", { class: "chip warn" }, STATUS_LABELS.alarm),
+    isImplausible(device) && h("span", { class: "chip warn" }, STATUS_LABELS.implausible),
+];
+
 function statusBadge(plant, device) {
-    switch (plant.status(device)) {
+    switch (device.state) {
         case "failing":
             return h(
                 "span",
@@ -55,9 +63,6 @@ function statusBadge(plant, device) {
             return h("span", { class: "chip plain" }, `asleep since ${formatTime(device.since, plant.now)}`);
         case "disabled":
             return h("span", { class: "chip warn" }, STATUS_LABELS.disabled);
-        case "alarm":
-        case "implausible":
-            return h("span", { class: "chip warn" }, plant.status(device));
         case "starting":
         case "elsewhere":
             return h("span", { class: "quiet" }, STATUS_LABELS[device.state]);
@@ -68,11 +73,16 @@ function statusBadge(plant, device) {
 
 /** The current value, or the last known value in gray. `text` overrides its rounded form. */
 export function currentValue(plant, device, value, text = formatValue(value)) {
+    // Devices report a lifetime total of 0 while they are asleep, so it counts as no value.
+    if (value.unsupplied) return h("span", { class: "now old" }, value.total ? "0 or not reported" : "not reported");
+    const classes = `now${text.length > MAX_SHORT_VALUE_CHARS ? " long" : ""}${value.alarm ? " alarm" : ""}`;
     const suffix = [" ", h("i", {}, unit(value.unit))];
     if (!plant.isCurrent(device, value))
-        return h("span", { class: "now old" }, value.value === null ? "–" : ["was ", text], suffix);
-    const attributes = value.implausible ? { class: "now implausible", title: "implausible value" } : { class: "now" };
-    return h("span", attributes, h("b", {}, text), suffix);
+        return h("span", { class: `${classes} old` }, value.value === null ? "–" : ["was ", wrappable(text)], suffix);
+    const attributes = value.implausible
+        ? { class: `${classes} implausible`, title: "implausible value" }
+        : { class: classes };
+    return h("span", attributes, h("b", {}, wrappable(text)), suffix);
 }
 
 /** A note for a device of which only some values are shown. */
@@ -92,24 +102,19 @@ function deviceHeader(plant, device) {
         gatewayBadge(plant, device),
         device.demoted &&
             h("span", { class: "chip plain", title: "polled less often until it responds" }, "demoted"),
+        warningChips(plant, device),
         statusBadge(plant, device),
     );
 }
 
 function tile(plant, device) {
-    const values = device.values.slice(0, VALUES_PER_TILE);
+    const values = device.values.filter((value, index) => index < VALUES_PER_TILE || value.alarm);
     return h(
         "a",
         { class: `tile ${plant.status(device)}`, href: deviceLink(device.name), "data-key": device.name },
         deviceHeader(plant, device),
         values.map((value) =>
-            h(
-                "span",
-                { class: `value${value.alarm ? " alarm" : ""}` },
-                valueName(value),
-                sparkline(value),
-                currentValue(plant, device, value),
-            ),
+            h("span", { class: "value" }, valueName(value), sparkline(value), currentValue(plant, device, value)),
         ),
         omittedValuesNote(device, values.length),
     );
@@ -142,14 +147,7 @@ function card(plant, device) {
             sparkline(main, { area: true }),
             main.curve.some((point) => point !== null) && timeAxis(plant, 2),
         ],
-        others.map((value) =>
-            h(
-                "span",
-                { class: `value${value.alarm ? " alarm" : ""}` },
-                valueName(value),
-                currentValue(plant, device, value),
-            ),
-        ),
+        others.map((value) => h("span", { class: "value" }, valueName(value), currentValue(plant, device, value))),
         omittedValuesNote(device),
     );
 }
@@ -165,7 +163,7 @@ function comparisonBars(plant, peers) {
             const hasNoValue = device.state !== "ok";
             const height = hasNoValue ? 2 : Math.max(0.6, (10 * device.values[0].value) / max);
             const isOutlier = plant.outliers.some((outlier) => outlier.device === device);
-            const kind = hasNoValue ? device.state : isOutlier && "low";
+            const kind = isOutlier ? "low" : plant.status(device);
             return s("rect", {
                 class: kind,
                 x: index + 0.12,
@@ -180,16 +178,26 @@ function comparisonBars(plant, peers) {
 function groupSummary(plant, devices) {
     if (plant.isOutdated) return h("span", { class: "quiet" }, plural(devices.length, "device"));
     const failing = devices.filter((device) => device.state === "failing").length;
-    const alarms = devices.filter((device) => plant.status(device) === "alarm").length;
+    const alarms = devices.filter((device) => plant.hasAlarm(device)).length;
+    const implausible = devices.filter(isImplausible).length;
     const asleep = devices.filter((device) => device.state === "silent").length;
     const responding = devices.filter((device) => device.state === "ok").length;
-    if (failing) return h("b", { class: "bad" }, `${failing} of ${devices.length} without values`);
-    if (alarms) return h("b", { class: "warn" }, plural(alarms, "device"), " with an alarm");
-    if (devices.some(isImplausible))
-        return h("b", { class: "warn" }, `${devices.filter(isImplausible).length} of ${devices.length} implausible`);
+    if (alarms || failing || implausible)
+        return h(
+            "span",
+            { class: "problems" },
+            alarms > 0 && h("b", { class: "warn" }, plural(alarms, "device"), " with an alarm"),
+            failing > 0 && h("b", { class: "bad" }, `${failing} of ${devices.length} without values`),
+            implausible > 0 && h("b", { class: "warn" }, `${implausible} of ${devices.length} implausible`),
+        );
     if (asleep) return h("span", { class: "quiet" }, `${asleep} of ${devices.length} asleep`);
     const share = responding < devices.length ? `${responding} of ${devices.length}` : devices.length;
     return h("span", { class: "quiet" }, `${share} responding`);
+}
+
+function rowReading(plant, device, value) {
+    if (device.state === "failing") return h("b", { class: "now bad" }, failureLabel(device));
+    return value ? currentValue(plant, device, value) : h("span", { class: "now old" }, STATUS_LABELS[device.state]);
 }
 
 function deviceRow(plant, device) {
@@ -197,13 +205,13 @@ function deviceRow(plant, device) {
     return h(
         "a",
         { href: deviceLink(device.name), "data-key": device.name },
-        h("span", {}, wrappable(device.name)),
-        value ? sparkline(value) : h("span"),
-        device.state === "failing"
-            ? h("b", { class: "bad" }, failureLabel(device))
-            : value
-              ? currentValue(plant, device, value)
-              : h("span"),
+        h(
+            "span",
+            { class: "value" },
+            h("span", { class: "head" }, h("span", {}, wrappable(device.name)), warningChips(plant, device)),
+            value && sparkline(value),
+            rowReading(plant, device, value),
+        ),
         h("span", { class: "quiet num" }, age(plant, device)),
     );
 }
@@ -334,7 +342,7 @@ export function statusMap(plant) {
                     {},
                     devices.map((device) =>
                         h("a", {
-                            class: plant.status(device),
+                            class: `${plant.status(device)}${plant.hasAlarm(device) ? " raised" : ""}`,
                             href: deviceLink(device.name),
                             title: `${device.name}: ${statusLabel(device, plant.status(device))}`,
                             tabindex: -1,

@@ -40,9 +40,13 @@ export class Plant {
         return !this.isOutdated && !value.missing && (device.state === "ok" || Boolean(value.current));
     }
 
+    hasAlarm(device) {
+        return this.devicesInAlarm.has(device.name);
+    }
+
     /** "failing", "alarm", "implausible", "silent" (during its silent hours), "starting", "disabled", "elsewhere" or "ok". */
     status(device) {
-        if (device.state !== "failing" && this.devicesInAlarm.has(device.name)) return "alarm";
+        if (device.state !== "failing" && this.hasAlarm(device)) return "alarm";
         return isImplausible(device) ? "implausible" : device.state;
     }
 
