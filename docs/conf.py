@@ -53,6 +53,7 @@ nitpick_ignore_regex = [
     ("py:obj", r".*"),  # capitalized code in a docstring, which needn't be a Python name
     ("py:class", r"(opentelemetry|_asyncio)\..*"),
     ("py:class", r"heliograph\..*\.(_\w+|D|F|M|S|SD|SM|T_co)"),  # type variables
+    ("py:class", r"[A-Z]|Others"),  # type parameters
     # Types that appear in a signature, but that users don't need to name.
     ("py:class", r"heliograph\..*\.(Process\w+Measurements|DeviceWriteOptions|ReadOptions)"),
     (

@@ -10,12 +10,13 @@ import ast
 import inspect
 import pkgutil
 import re
-from annotationlib import Format
-from collections.abc import Iterable
+import sys
+from annotationlib import Format, call_evaluate_function
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from importlib import import_module
 from types import ModuleType, SimpleNamespace
-from typing import Any, get_type_hints
+from typing import Any, TypeAliasType, get_type_hints
 
 from sphinx.application import Sphinx
 
@@ -42,6 +43,7 @@ def resolve_types(_app: Sphinx) -> None:
     for name in modules:
         run_type_checking_blocks(name, pending)
     for module in modules.values():
+        resolve_lazy_imports(module)
         restore_classes(module)
 
     for name, module_name in NAMED_ALIASES.items():
@@ -55,14 +57,49 @@ def resolve_types(_app: Sphinx) -> None:
         rebind(name, getattr(modules[module_name], name), stand_in, importers)
 
     for module in modules.values():
-        for name, annotation in inspect.get_annotations(module).items():
-            if annotation == "TypeAlias":
-                # The quoted parts of an alias only have a meaning in its own module.
-                alias = getattr(module, name)
-                holder = SimpleNamespace(__annotations__={name: alias})
-                namespace = vars(module) | {name: Any}  # an alias may be recursive
-                with suppress(NameError, TypeError):
-                    rebind(name, alias, get_type_hints(holder, namespace)[name], modules.values())
+        for name, value in list(vars(module).items()):
+            if isinstance(value, TypeAliasType) and value.__module__ in modules:
+                setattr(module, name, spell_out(value))
+
+    for module in modules.values():
+        for name, source in find_annotated_aliases(module):
+            # An alias may contain those above, or quoted parts that only its module can resolve.
+            holder = SimpleNamespace(__annotations__={name: source})
+            namespace = vars(module) | {name: Any}  # an alias may be recursive
+            with suppress(NameError, TypeError):
+                value = get_type_hints(holder, namespace)[name]
+                rebind(name, getattr(module, name), value, modules.values())
+
+
+def find_annotated_aliases(module: ModuleType) -> Iterator[tuple[str, str]]:
+    """Yield the name and the source of each alias that is annotated with `TypeAlias`."""
+    if "TypeAlias" not in vars(module):
+        return
+    for statement in ast.parse(inspect.getsource(module)).body:
+        match statement:
+            case ast.AnnAssign(ast.Name(name), ast.Name("TypeAlias"), ast.expr() as value):
+                yield name, ast.unparse(value)
+
+
+def resolve_lazy_imports(module: ModuleType) -> None:
+    """Replace a module's lazy names with their values, so that aliases among them are found."""
+    for name in list(vars(module)):
+        with suppress(ImportError):  # such as a module of another platform
+            setattr(module, name, getattr(module, name))
+
+
+def spell_out(alias: TypeAliasType, enclosing: tuple[TypeAliasType, ...] = ()) -> object:
+    """Return the value of a `type` statement, with the aliases inside it replaced too."""
+    if alias in enclosing:  # it is recursive
+        return Any
+    source = call_evaluate_function(alias.evaluate_value, Format.STRING)
+    code = compile(source, alias.__name__, "eval")
+    namespace = vars(sys.modules[alias.__module__]).copy()
+    namespace |= {parameter.__name__: parameter for parameter in alias.__type_params__}
+    for name in code.co_names:
+        if isinstance(inner := namespace.get(name), TypeAliasType):
+            namespace[name] = spell_out(inner, (*enclosing, alias))
+    return eval(code, namespace)  # noqa: S307 - our own source
 
 
 def restore_classes(module: ModuleType) -> None:
