@@ -15,6 +15,7 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
@@ -647,7 +648,7 @@ def test_invalid_project_settings_withhold_undeclared_values():
 @pytest.mark.medium
 def test_missing_parser_withholds_nothing_if_no_catalog_is_listed(monkeypatch, caplog):
     monkeypatch.setattr("heliograph.catalog._find.read_cached", lambda *_, **__: None)
-    monkeypatch.setitem(sys.modules, "heliograph.catalog._loading.loader", None)
+    monkeypatch.setattr("heliograph.catalog._find.load_document", Mock(side_effect=ImportError))
     output = io.StringIO()
 
     Console(output)("lobby.entered", {}, {"door": PUBLIC})

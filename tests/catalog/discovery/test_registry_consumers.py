@@ -10,6 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 from types import ModuleType
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
@@ -221,7 +222,9 @@ def test_handler_takes_no_severity_from_a_catalog_that_it_was_not_given(site, ca
 @pytest.mark.medium
 @pytest.mark.parametrize("source", ["installed", "project"], indirect=True)
 def test_handler_withholds_values_if_catalogs_cannot_be_parsed(source, site, caplog):
-    site.monkeypatch.setitem(sys.modules, "heliograph.catalog._loading.loader", None)
+    site.monkeypatch.setattr(
+        "heliograph.catalog._find.load_document", Mock(side_effect=ImportError)
+    )
     console = io.StringIO()
 
     Console(console)("kiosk.sold", {}, {"till": "north"})
