@@ -22,6 +22,7 @@ from click.testing import CliRunner
 from opentelemetry.propagate import inject
 
 import heliograph
+from _heliograph_pytest.telemetry import pytest_configure
 from heliograph import metrics, otel
 from heliograph._cli.root import root
 from heliograph._core import declared_catalogs
@@ -31,7 +32,6 @@ from heliograph.beam import _catalogs as beam_catalogs
 from heliograph.catalog import Catalog, attach_from_config, load, load_text
 from heliograph.handlers import Console, JsonLines, LogLine, add_context
 from heliograph.testing import capture
-from heliograph.testing._plugin import pytest_configure
 from heliograph.web._page.live_page import create_redactor
 from tests.support.collectors import FakeCollector
 from tests.support.exporting import exporting, run_script

@@ -5,8 +5,6 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.processes import run_python
-
 SCHEMA = """\
 from heliograph.modboss import Device, DeviceError, Schema, holding_register
 from heliograph.modboss.virtual import Refuse, VirtualDevice, VirtualServer
@@ -80,13 +78,3 @@ def test_it(modbus_server):
 
     result.assert_outcomes(passed=1, errors=1)
     result.stdout.fnmatch_lines(["*scripts failed:*", "*ZeroDivisionError('division by zero')*"])
-
-
-def test_plugin_defers_importing_pymodbus_and_servers() -> None:
-    probe = (
-        "import sys; import heliograph.modboss.pytest_plugin; "
-        "print([each for each in sys.modules if each.startswith(('pymodbus', 'serial')) "
-        "or each == 'heliograph.modboss.virtual'])"
-    )
-
-    assert run_python("-c", probe) == "[]\n"

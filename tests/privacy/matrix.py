@@ -113,7 +113,7 @@ class Matrix:
         variables = self._variables(run)
         if run.export == "pytest":
             (directory / "test_vault.py").write_text(_FAILING_TESTS.format(catalog=run.catalog))
-            arguments = ["-p", "heliograph.testing._plugin", "--telemetry-strict", "--tb=short"]
+            arguments = ["-p", "_heliograph_pytest.telemetry", "--telemetry-strict", "--tb=short"]
             if run.catalog == "listed":
                 arguments += ["-o", f"telemetry_catalogs='{CATALOG}'"]
             script = "import pytest; raise SystemExit(pytest.main())"

@@ -36,7 +36,7 @@ ALLOWED = {
     "_cli": {"click", "rich", "uvloop"},
     # YAML of other programs has tags and merges, which `_util.files` rejects.
     "_tools": {"openpyxl", "yaml"},
-    "modboss": {"pymodbus", "pytest"},
+    "modboss": {"pymodbus", "_heliograph_pytest"},
     # requests depends on certifi, and every instrumentation on wrapt.
     "otel": {"certifi", "google", "grpc", "opentelemetry", "requests", "urllib3", "wrapt"},
     "_otel_context": {"opentelemetry"},

@@ -116,10 +116,11 @@ def test_sdist_contains_a_directory_that_an_ignored_one_links_to(tmp_path: Path)
     assert "catalogs/modboss.yaml" in paths
 
 
-def test_wheel_contains_only_the_package(contents: set[str]) -> None:
+def test_wheel_contains_only_the_package_and_its_pytest_plugins(contents: set[str]) -> None:
     tops = {name.split("/")[0] for name in contents}
+    packages = {top for top in tops if not top.endswith(".dist-info")}
 
-    assert {top for top in tops if not top.endswith(".dist-info")} == {"heliograph"}
+    assert packages == {"heliograph", "_heliograph_pytest"}
 
 
 def test_wheel_contains_every_module_and_the_typing_marker(contents: set[str]) -> None:

@@ -12,8 +12,7 @@ With pytest, these are available as the fixtures `telemetry_events` and `telemet
 
 from __future__ import annotations
 
-# Every pytest run imports this package for its plugin.
-lazy from heliograph.testing._capture import Captured, CapturedSpan, capture
-lazy from heliograph.testing._clock import FrozenClock, frozen_clock
+from heliograph.testing._capture import Captured, CapturedSpan, capture
+from heliograph.testing._clock import FrozenClock, frozen_clock
 
 __all__ = ["Captured", "CapturedSpan", "FrozenClock", "capture", "frozen_clock"]

@@ -363,7 +363,7 @@ def test_strict_tests_validate_against_the_catalog(source, site):
     site.write("test_app.py", f"import larder\n{tests}")
     site.write("kiosk.yaml", "catalog: kiosk\nversion: 1.0.0\nbrief: A kiosk\n")
     site.monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    options = ["-p", "heliograph.testing._plugin", "--telemetry-strict"]
+    options = ["-p", "_heliograph_pytest.telemetry", "--telemetry-strict"]
     if source not in {"project", "environment"}:
         options += ["-o", "telemetry_catalogs=kiosk.yaml"]
 

@@ -30,8 +30,7 @@ from types import LazyImportType
 
 import pytest
 
-lazy from heliograph.testing._capture import Captured, capture
-lazy from heliograph.testing._clock import FrozenClock, frozen_clock
+lazy from heliograph.testing import Captured, FrozenClock, capture, frozen_clock
 lazy from heliograph.testing._session_plugin import (
     BUFFER_PLUGIN_NAME,
     HAS_HOOK_WRAPPERS,
