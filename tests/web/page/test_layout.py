@@ -101,7 +101,9 @@ def write_long_values(history):
         attributes={"url.path": path, "http.response.status_code": 503},
     )
     step = build_span("b", "a", name="billing.invoice.reconcile.with_the_general_ledger")
-    spans = [(f"t{number}", span) for number in range(3) for span in (request, step)]
+    statement = {"db.query.text": "SELECT 1"}
+    queries = [build_span(f"q{n}", "a", kind="client", attributes=statement) for n in range(12)]
+    spans = [(f"t{number}", span) for number in range(3) for span in (request, step, *queries)]
     log = build_log(body=message, trace_id="t0", span_id="b", sender=sender, severity=17)
     metric = {"from": sender, "about": "", "attributes": {"http.route": LONG_ROUTE}}
     energy = {"name": "billing.meter.energy.delivered", "kind": "gauge", "unit": "Wh"}
