@@ -12,12 +12,12 @@ from weakref import WeakKeyDictionary
 
 from heliograph._core.declared_catalogs import declared, is_typed
 from heliograph._core.policy import record
-from heliograph.catalog._discovery.installed_catalogs import builtin_folder, installed
-from heliograph.catalog._model import Document
 from heliograph.metrics._aggregate import Aggregate, Scrape
 from heliograph.metrics._definitions import NO_SCOPE, Definition
 from heliograph.metrics._points import MetricPoints
-from heliograph.metrics._zeros import Series, declared_series, defined_series, find_zeros
+lazy from heliograph.catalog._discovery.installed_catalogs import builtin_folder, installed
+lazy from heliograph.catalog._model import Document
+lazy from heliograph.metrics._zeros import Series, declared_series, defined_series, find_zeros
 lazy from heliograph.otel import Bridge
 
 _series_cache: Final[WeakKeyDictionary[Aggregate, dict[Definition, Series]]] = WeakKeyDictionary()

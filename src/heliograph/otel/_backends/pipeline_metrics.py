@@ -9,6 +9,7 @@ from typing import Final
 
 from opentelemetry.sdk.resources import SERVICE_NAME
 
+import heliograph.metrics._zeros  # noqa: F401 - scrapes of this bridge's metrics need it
 from heliograph.catalog._mapping.exported import sensitive_keys
 from heliograph.metrics import Aggregate, from_catalog
 from heliograph.otel._backends.ticker import Ticker
