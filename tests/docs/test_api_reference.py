@@ -41,7 +41,7 @@ def test_reference_lists_exactly_the_modules_without_an_underscore():
     source = REPOSITORY / "src"
     paths = [file.relative_to(source).with_suffix("") for file in source.rglob("*.py")]
     modules = {".".join(path.parts).removesuffix(".__init__") for path in paths}
-    public = [module for module in modules if "._" not in module]
+    public = [module for module in modules if "._" not in f".{module}"]
 
     assert sorted(list_public_modules()) == sorted(public)
     assert {entry.rpartition(".")[0] for entry in ENTRIES} <= set(public)

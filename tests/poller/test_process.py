@@ -256,15 +256,10 @@ class TestAdding:
         monkeypatch: pytest.MonkeyPatch,
     ) -> None:
         monkeypatch.setattr(process, "_FD_DIRECTORIES", (Path("/nonexistent"),))
-        monkeypatch.setattr(process, "_STATM", Path("/nonexistent"))
-        monkeypatch.setitem(sys.modules, "resource", None)
         poller = Poller(telemetry=telemetry)
         with caplog.at_level("INFO", logger="heliograph"):
-            assert add_process_measurements(poller) == WITHOUT_LOOP[2:]
-        assert [message.partition(":")[0] for message in caplog.messages[:2]] == [
-            "heliograph.process.memory is not measured",
-            "heliograph.process.files is not measured",
-        ]
+            assert add_process_measurements(poller) == (WITHOUT_LOOP[0], *WITHOUT_LOOP[2:])
+        assert caplog.messages[0].startswith("heliograph.process.files is not measured")
 
     def test_files_error_names_the_missing_directories(
         self, monkeypatch: pytest.MonkeyPatch

@@ -12,8 +12,15 @@ import sys
 
 import pytest
 
+from heliograph._tools.generators import standalone
+from heliograph.catalog import load_text
 from tests.support.exporting import run_script
-from tests.support.scripted_collector import RESPONSE_TYPES, Response, serve_otlp_http
+from tests.support.scripted_collector import (
+    RESPONSE_TYPES,
+    Response,
+    serve_otlp_grpc,
+    serve_otlp_http,
+)
 from tests.support.timeouts import WAIT_TIMEOUT_S
 
 pytestmark = [
@@ -87,6 +94,7 @@ EXPORTING_SETUPS = {
     "multiprocess metrics": CONFIGURE.format(options="multiprocess_dir='workers'"),
     "auto-instrumentation": CONFIGURE.format(options="auto_instrument=True") + OBSERVABLE,
 }
+MILL = "{catalog: mill, version: 1.0.0, brief: A mill, events: {mill.run: {brief: Run}}}"
 EVENTS = ["mail.sent", "job.run.stop", "job.failed.exception"]
 ATTACH = f"""
 from heliograph import handlers
@@ -160,3 +168,56 @@ def test_export_imports_nothing(collector, setup, ending, exit_code, spans, tmp_
     assert exported == {"job.run", "job.signaled", "job.failed", *spans}
     assert collector.accepted("metrics")
     assert "Traceback" not in completed.stderr.replace("the job failed\nTraceback", "")
+
+
+def test_grpc_export_imports_nothing(tmp_path):
+    script = PROLOGUE + CONFIGURE.format(options="") + BLOCK_IMPORTS + WORKLOAD
+
+    with serve_otlp_grpc() as collector:
+        completed = run_script(
+            script, cwd=tmp_path, export_to=collector, OTEL_EXPORTER_OTLP_PROTOCOL="grpc"
+        )
+
+    assert not imported_modules(completed.stdout)
+    assert "job.run" in {span.name for span in collector.accepted("traces")}
+
+
+def test_credential_provider_is_loaded_during_setup(collector, tmp_path):
+    metadata = tmp_path / "cloud_auth-1.dist-info"
+    metadata.mkdir()
+    (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: cloud-auth\nVersion: 1\n")
+    (metadata / "entry_points.txt").write_text(
+        "[opentelemetry_otlp_credential_provider]\ncloud = cloud_auth:Session\n"
+    )
+    (tmp_path / "cloud_auth.py").write_text("from requests import Session")
+    uninstall = f"os.remove({str(metadata / 'entry_points.txt')!r})"
+
+    completed = run_script(
+        PROLOGUE + CONFIGURE.format(options="") + uninstall + BLOCK_IMPORTS + WORKLOAD + FORK,
+        cwd=tmp_path,
+        export_to=collector,
+        OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER="cloud",
+    )
+
+    assert not imported_modules(completed.stdout)
+    assert {"job.run", "job.forked"} <= {span.name for span in collector.accepted("traces")}
+
+
+@pytest.mark.parametrize("is_imported_first", [True, False])
+@pytest.mark.parametrize(
+    "setup",
+    [
+        "from heliograph import otel; otel.configure('console')",
+        "from heliograph.handlers import Console; heliograph.attach('c', 'mill.run', Console())",
+    ],
+    ids=["bridge", "handler"],
+)
+def test_first_event_of_a_standalone_module_imports_nothing(setup, is_imported_first, tmp_path):
+    (tmp_path / "mill_events.py").write_text(standalone.render(load_text(MILL)), "utf-8")
+    steps = [PROLOGUE, setup]
+    steps.insert(0 if is_imported_first else len(steps), "import mill_events")
+
+    completed = run_script("\n".join([*steps, BLOCK_IMPORTS, "mill_events.RUN()"]), cwd=tmp_path)
+
+    assert not imported_modules(completed.stdout)
+    assert "mill.run" in completed.stdout + completed.stderr

@@ -25,6 +25,7 @@ from heliograph._core.policy import ALL_NAMESPACES, Policy, declare_policy, reco
 from heliograph._util.components import COMPONENTS, used_components
 from heliograph._util.environment_variables import warn_misnamed_variables
 from heliograph._util.files.problems import FileProblem
+from heliograph._util.preloading import preload
 from heliograph.catalog._catalog import Catalog, find_conflicts, find_original, is_copy
 from heliograph.catalog._discovery import project_settings
 from heliograph.catalog._discovery.installed_catalogs import (
@@ -268,6 +269,18 @@ def _discover_once(*_search_paths: str) -> tuple[Sequence[Document], Policy]:
             )
         documents = []
     return documents, reduce(Policy.merge, map(find_declarations, documents), Policy())
+
+
+def prepare_for_standalone_modules() -> None:
+    """Import the loader along with any standalone module, whose first event will need it."""
+
+    def preload_loader() -> None:
+        with suppress(Exception):  # the first event reports it
+            preload(load_module_data)
+
+    record.on_standalone_import = preload_loader
+    if not all(map(is_typed, imported_catalogs().values())):
+        preload_loader()
 
 
 def with_embedded(

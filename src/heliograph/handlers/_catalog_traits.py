@@ -16,7 +16,12 @@ from heliograph._core.handlers import FAILURE, FAILURE_PAYLOAD_KEYS
 from heliograph._core.policy import Policy, record
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph.catalog._catalog import Catalog
-from heliograph.catalog._find import discover_catalogs, load, with_embedded
+from heliograph.catalog._find import (
+    discover_catalogs,
+    load,
+    prepare_for_standalone_modules,
+    with_embedded,
+)
 from heliograph.catalog._mapping.exported import REPORTS, class_only, unexported_keys
 from heliograph.catalog._model import Document, EventSpec, Severity
 from heliograph.catalog._policy import register
@@ -104,6 +109,7 @@ class TraitResolver:
 
     def __init__(self, catalog: CatalogLike | None = None, *, exported: bool = False) -> None:
         discover_catalogs()
+        prepare_for_standalone_modules()
         self._documents: Sequence[Document] = () if catalog is None else _load_documents(catalog)
         register(self._documents)
         self._rules = RuleCache(self._documents)

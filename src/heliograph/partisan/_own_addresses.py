@@ -21,9 +21,6 @@ from heliograph.partisan._addresses import NEEDS_ZONE, is_wildcard, needs_zone, 
 from heliograph.partisan.errors import ListenError
 from heliograph.partisan.wire import ListenAddr
 
-if sys.platform != "win32":
-    import fcntl
-
 _LOOPBACK: Final = {4: "127.0.0.1", 6: "::1"}
 _LOOKUP_TIMEOUT_S: Final = 2.0
 _SIOCGIFADDR: Final = 0x8915  # the Linux ioctl that returns an interface's IPv4 address
@@ -135,5 +132,7 @@ def _interface_addresses(version: int) -> Iterator[str]:
 def _interface_address(probe: socket.socket, interface: str) -> str:
     if sys.platform == "win32":  # unreachable without /proc, but Windows has no fcntl to import
         raise OSError
+    import fcntl  # noqa: PLC0415 - Windows lacks it
+
     request = struct.pack("40s", interface.encode())
     return socket.inet_ntoa(fcntl.ioctl(probe, _SIOCGIFADDR, request)[20:24])

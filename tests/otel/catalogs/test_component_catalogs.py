@@ -182,6 +182,24 @@ def test_event_is_exported_once_while_another_thread_attaches_the_handlers(colle
     assert count_connections(collector) == 1
 
 
+def test_event_of_a_signal_handler_that_interrupts_the_loading_is_exported(collector, monkeypatch):
+    add_spans = SpanBridge.add
+    with exporting(collector) as app:
+
+        def interrupt_and_add(bridge, document):
+            if document.name == "modboss":
+                connect(app.telemetry)
+                use_component("partisan")
+            add_spans(bridge, document)
+
+        monkeypatch.setattr(SpanBridge, "add", interrupt_and_add)
+        use_component("modboss")
+
+        assert app.telemetry.list_handlers("partisan")
+
+    assert count_connections(collector) == 1
+
+
 def test_event_in_flight_is_exported_if_an_earlier_handler_imports_the_component(collector):
     with exporting(collector) as app:
         app.telemetry.attach("import", CONNECTED, lambda *_: use_component("modboss"))

@@ -200,4 +200,4 @@ def test_provider_is_imported_with_the_lock_that_a_fork_waits_for(
     monkeypatch.setitem(sys.modules, "cloud_auth", LazyModule())
 
     assert create_poster(receiver.endpoint()).post(b"").status is ExportStatus.DELIVERED
-    assert was_locked == [True]
+    assert was_locked == [True, True]  # during setup, and before the first request

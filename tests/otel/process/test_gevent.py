@@ -96,6 +96,54 @@ def test_preloaded_gevent_worker_exports_over_https_and_exits_cleanly(
     assert "dropped" not in output
 
 
+PATCHED_BEFORE_CONFIGURE = """
+import urllib3
+from gevent import monkey
+monkey.patch_all()
+
+import heliograph
+from heliograph import otel
+
+bridge = otel.configure()
+with heliograph.span("shop.order"):
+    pass
+assert bridge.flush(20)
+"""
+
+
+@pytest.mark.thorough
+def test_https_export_works_if_urllib3_was_imported_before_the_patch(
+    https_collector: HttpsCollector, tmp_path: Path
+) -> None:
+    run_script(
+        PATCHED_BEFORE_CONFIGURE,
+        cwd=tmp_path,
+        export_to=https_collector.url,
+        OTEL_EXPORTER_OTLP_CERTIFICATE=str(https_collector.ca_file),
+    )
+
+    assert b"shop.order" in b"".join(https_collector.bodies)
+
+
+@pytest.mark.thorough
+def test_configure_does_not_import_urllib3_if_eventlet_is_installed(
+    receiver: ScriptedCollector, tmp_path: Path
+) -> None:
+    script = """
+import sys
+from heliograph import otel
+
+bridge = otel.configure()
+assert "urllib3" not in sys.modules
+assert bridge.flush(20)
+"""
+    (tmp_path / "eventlet.py").touch()
+
+    run_script(script, cwd=tmp_path, export_to=receiver)
+
+    assert receiver.accepted("metrics")
+
+
 DELETED_BUNDLE = """
 import os, sys
 import certifi

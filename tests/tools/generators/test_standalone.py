@@ -13,8 +13,7 @@ from heliograph._tools.drafts import starter
 from heliograph._tools.generators import standalone
 from heliograph._tools.generators.standalone_plan import build_plan
 from heliograph.catalog._loading.loader import load_document as load_one
-from heliograph.catalog._loading.loader import load_text
-from heliograph.catalog._loading.module_data import load_module_data
+from heliograph.catalog._loading.loader import load_module_data, load_text
 from tests.support.processes import REPOSITORY, run_process
 
 EVERYTHING = (REPOSITORY / "tests/data/everything.yaml").read_text("utf-8")

@@ -34,7 +34,7 @@ from heliograph._tools.generators.python_layout import (
 from heliograph._tools.generators.standalone_plan import build_plan
 from heliograph._tools.generators.standalone_types import TypeDefinitions
 from heliograph.catalog._embedding.embedded_catalog import serialize_embedded
-from heliograph.catalog._loading.module_data import load_module_data
+from heliograph.catalog._loading.loader import load_module_data
 from heliograph.catalog._mapping.shared_attributes import propagate_sensitivity
 from heliograph.catalog._model import Document
 

@@ -8,9 +8,6 @@ import contextlib
 import os
 import sys
 
-if sys.platform != "win32":
-    import tty
-
 # Larger than the longest Modbus frame, which has 513 characters in ASCII framing.
 _READ_SIZE_BYTES = 4096
 
@@ -60,6 +57,8 @@ def _open_pty() -> tuple[int, int, str]:
     """Open a pseudo-terminal, and return its master, its slave, and the slave's path."""
     if sys.platform == "win32":
         raise OSError("Windows has no virtual serial lines; specify a port, such as COM3")
+    import tty  # noqa: PLC0415 - Windows lacks it
+
     master, slave = os.openpty()
     tty.setraw(slave)
     os.set_blocking(master, False)

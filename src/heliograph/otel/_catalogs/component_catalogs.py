@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from operator import attrgetter
 from typing import Any, Final
 
@@ -40,6 +41,7 @@ class ComponentCatalogs:
         self._deferred: dict[str, Document] = {}
         self._stand_in: Observation | None = None
         self._handlers: dict[str, list[AttachedHandler]] = {}  # by catalog, in call order
+        self._postponed: list[Callable[[], None]] | None = None  # a list during a swap
 
     def attach(self, catalog: Catalog) -> None:
         """Start waiting for the components whose catalogs are deferred."""
@@ -70,21 +72,35 @@ class ComponentCatalogs:
             if name == document.name or is_contested(deferred, document):
                 self._load(name)
 
-    def _load(self, name: str) -> None:
+    def _load(self, name: str, then: Callable[[], None] = lambda: None) -> None:
+        """Attach a catalog's handlers unless it has them already, and call `then`."""
         restart_after_fork()
-        router = self._telemetry._router
         with lifecycle_lock:
-            if (deferred := self._deferred.pop(name, None)) is None:
+            if self._postponed is not None:  # a signal handler has interrupted a swap
+                self._postponed.append(partial(self._load, name, then))
                 return
-            router.begin_swap()
+            postponed = self._postponed = []
             try:
-                self._replace_stand_in()
-                self._export(load_deferred(deferred))
-            except Exception:  # noqa: BLE001 - the application's providers may raise anything
-                _log.exception("Can't export the catalog %r", name)
+                if (deferred := self._deferred.pop(name, None)) is not None:
+                    self._swap(deferred)
             finally:
-                self._handlers[name] = sorted(router.list_incoming(), key=attrgetter("priority"))
-                router.commit_swap()
+                self._postponed = None
+        for load in postponed:
+            load()
+        then()
+
+    def _swap(self, deferred: Document) -> None:
+        router = self._telemetry._router
+        router.begin_swap()
+        try:
+            self._replace_stand_in()
+            self._export(load_deferred(deferred))
+        except Exception:  # noqa: BLE001 - the application's providers may raise anything
+            _log.exception("Can't export the catalog %r", deferred.name)
+        finally:
+            handlers = sorted(router.list_incoming(), key=attrgetter("priority"))
+            self._handlers[deferred.name] = handlers
+            router.commit_swap()
 
     def _replace_stand_in(self) -> None:
         """Observe the events of the catalogs that are still deferred, and no others."""
@@ -98,8 +114,8 @@ class ComponentCatalogs:
             event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any], _config: Any
         ) -> None:
             if event in catalogs:
-                self._load(catalogs[event])
-                _call(self._handlers.get(catalogs[event], []), event, measurements, metadata)
+                name = catalogs[event]
+                self._load(name, partial(self._call, name, event, measurements, metadata))
 
         if self._stand_in is not None:
             self._stand_in.close()
@@ -109,17 +125,13 @@ class ComponentCatalogs:
                 forward, catalogs.__contains__, kind="stand_in"
             )
 
-
-def _call(
-    handlers: list[AttachedHandler],
-    event: str,
-    measurements: Mapping[str, Any],
-    metadata: Mapping[str, Any],
-) -> None:
-    """Call the handlers of an event as the dispatcher would."""
-    for attached in handlers:
-        if event in attached.events and attached.selects(event):
-            try:
-                attached.handler(event, measurements, metadata, attached.config)
-            except Exception as error:  # noqa: BLE001 - isolates the handlers from each other
-                attached.handle_failure(error, event, measurements, metadata)
+    def _call(
+        self, name: str, event: str, measurements: Mapping[str, Any], metadata: Mapping[str, Any]
+    ) -> None:
+        """Call a catalog's handlers for an event, as the dispatcher would."""
+        for attached in self._handlers.get(name, ()):
+            if event in attached.events and attached.selects(event):
+                try:
+                    attached.handler(event, measurements, metadata, attached.config)
+                except Exception as error:  # noqa: BLE001 - isolates the handlers from each other
+                    attached.handle_failure(error, event, measurements, metadata)

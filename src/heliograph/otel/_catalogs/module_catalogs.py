@@ -15,7 +15,7 @@ from heliograph._core.declared_catalogs import declared, is_pickled, is_typed, l
 from heliograph._core.handlers import AttachedHandler
 from heliograph._util.preloading import preload
 from heliograph.catalog._catalog import Catalog, find_original
-from heliograph.catalog._find import discover_catalogs, installed
+from heliograph.catalog._find import discover_catalogs, installed, prepare_for_standalone_modules
 from heliograph.catalog._model import Document, StaleReferences
 from heliograph.catalog._stale_references import warn_about_unresolved_references
 from heliograph.catalog.errors import CatalogError
@@ -26,7 +26,7 @@ from heliograph.otel._catalogs.catalog_differences import (
 from heliograph.otel._process.bridge_registry import lifecycle_lock
 from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._settings.catalogs import is_disabled
-lazy from heliograph.catalog._loading.module_data import load_module_data
+lazy from heliograph.catalog._loading.loader import load_module_data
 
 _log: Final = logging.getLogger("heliograph.otel")
 
@@ -88,6 +88,7 @@ class ModuleCatalogs:
         self._excluded: set[str] = set()
 
     def attach(self) -> None:
+        prepare_for_standalone_modules()
         listeners.append(self._on_catalog)
         for catalog in list(declared.values()):
             self._on_catalog(catalog)

@@ -9,17 +9,19 @@ failures are treated as an outage, and the data stays queued.
 
 from __future__ import annotations
 
-from importlib.metadata import entry_points
+from contextlib import suppress
+from functools import lru_cache
+from importlib import import_module
+from importlib.metadata import EntryPoint, entry_points
+from typing import Any
 
 import requests
 
-from heliograph._util.preloading import preload
-from heliograph.otel._delivery.delivery_policy import ExportResult, ExportStatus
+from heliograph.otel._delivery.delivery_policy import Exporter, ExportResult, ExportStatus
 from heliograph.otel._delivery.http_session import SessionClient
 from heliograph.otel._delivery.http_transport import HttpExporter
 from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._settings.configuration import CREDENTIAL_PROVIDER_GROUP, Destination, Signal
-lazy from heliograph.otel._delivery.grpc_transport import GrpcExporter
 
 
 class AuthenticatedExporter:
@@ -29,11 +31,13 @@ class AuthenticatedExporter:
         self._signal: Signal = signal
         self._destination = destination
         self._user_agent = user_agent
-        self._exporter: GrpcExporter | HttpExporter | None = None
+        self._exporter: Exporter | None = None
         self._closed = False
         if destination.protocol == "grpc":
             # Imported now, because gRPC's fork hooks have to be registered before ours.
-            preload(GrpcExporter)
+            import_module("heliograph.otel._delivery.grpc_transport")
+        with suppress(Exception):  # each export tries again, and reports the failure
+            _load_provider(destination.credential_provider)
 
     def export(self, request: bytes) -> ExportResult:
         if self._exporter is None:
@@ -52,21 +56,31 @@ class AuthenticatedExporter:
         if self._exporter is not None:
             self._exporter.close()
 
-    def _create_exporter(self) -> GrpcExporter | HttpExporter:
+    def _create_exporter(self) -> Exporter:
         destination = self._destination
-        with import_lock:
-            providers = entry_points(group=CREDENTIAL_PROVIDER_GROUP)
-            provider = providers[str(destination.credential_provider)].load()
+        provider = _load_provider(destination.credential_provider)
         # The call may wait for a token service, so it must not hold up a fork.
         credentials = provider()
         if destination.protocol == "grpc":
             import grpc  # noqa: PLC0415 - an optional package
+
+            from heliograph.otel._delivery.grpc_transport import GrpcExporter  # noqa: PLC0415 - needs an extra
 
             _check_type(credentials, grpc.ChannelCredentials)
             return GrpcExporter(self._signal, destination, self._user_agent, credentials)
         _check_type(credentials, requests.Session)
         session = SessionClient(credentials, destination)
         return HttpExporter(destination, self._user_agent, session)
+
+
+def _load_provider(name: str | None) -> Any:
+    with import_lock:
+        return _find_entry_point(name).load()
+
+
+@lru_cache(maxsize=8)  # a forked child may be unable to read the installation
+def _find_entry_point(name: str) -> EntryPoint:
+    return entry_points(group=CREDENTIAL_PROVIDER_GROUP)[name]
 
 
 def _check_type(credentials: object, expected: type) -> None:

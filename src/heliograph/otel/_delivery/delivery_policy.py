@@ -33,7 +33,7 @@ from collections import deque
 from enum import Enum
 from itertools import pairwise
 from math import ceil
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, Protocol
 
 from heliograph._util.backoff import exponential_backoff
 lazy from heliograph.otel._delivery.queue_stats import QueueStats
@@ -158,6 +158,16 @@ class ExportResult(NamedTuple):
     def was_sent(self) -> bool:
         """Whether the batch reached the transport, as opposed to failing during encoding."""
         return self.code != "unencodable"
+
+
+class Exporter(Protocol):
+    """A client for one of the OTLP protocols."""
+
+    def export(self, request: bytes) -> ExportResult:
+        """Make one attempt to send a request, exactly as given. This may raise any exception."""
+
+    def close(self) -> None:
+        """Abort any attempt in flight and close the connections. Any thread may call this."""
 
 
 OVERSIZED_RESPONSE: Final = ExportResult(

@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any, Final
 
 import grpc
+import grpc._channel  # noqa: F401 - gRPC would import it at the first request
 from google.rpc.error_details_pb2 import RetryInfo  # type: ignore[import-untyped] # has no types
 from google.rpc.status_pb2 import Status  # type: ignore[import-untyped] # has no types
 

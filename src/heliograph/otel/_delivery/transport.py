@@ -5,37 +5,25 @@ from __future__ import annotations
 
 import gzip
 import zlib
-from typing import Protocol
 
-from heliograph._util.import_errors import Extra
 from heliograph._util.preloading import preload
-from heliograph.otel._delivery.delivery_policy import ExportResult, ExportStatus
-from heliograph.otel._process.gevent_support import keep_urllib3_patchable
+from heliograph.otel._delivery.delivery_policy import Exporter, ExportResult, ExportStatus
+from heliograph.otel._process.gevent_support import can_import_urllib3, keep_urllib3_patchable
 from heliograph.otel._process.lazy_imports import import_lock, require_installed
 lazy from heliograph.otel._delivery.credential_providers import AuthenticatedExporter
-lazy from heliograph.otel._delivery.grpc_transport import GrpcExporter
 lazy from heliograph.otel._delivery.http_settings import preload_settings
 lazy from heliograph.otel._delivery.http_transport import HttpExporter
 lazy from heliograph.otel._settings.configuration import Destination, Signal
-
-
-class Exporter(Protocol):
-    """A client for one of the OTLP protocols."""
-
-    def export(self, request: bytes) -> ExportResult:
-        """Make one attempt to send a request, exactly as given. This may raise any exception."""
-
-    def close(self) -> None:
-        """Abort any attempt in flight and close the connections. Any thread may call this."""
 
 
 class _LazyHttpExporter:
     """Loads the HTTP client immediately, but reads the proxy settings at the first request."""
 
     def __init__(self, destination: Destination, user_agent: str) -> None:
-        with Extra("otel", "heliograph.otel"):
+        require_installed("urllib3", "certifi")
+        if can_import_urllib3():
             preload(HttpExporter)
-        preload_settings(destination)
+            preload_settings(destination)
         self._destination: Destination = destination
         self._user_agent: str = user_agent
         self._exporter: Exporter | None = None
@@ -97,7 +85,9 @@ class Poster:
         if destination.credential_provider is not None:
             self._exporter = AuthenticatedExporter(signal, destination, user_agent)
         elif destination.protocol == "grpc":
-            # This imports gRPC, whose fork hooks have to be registered before ours.
+            # Imported now, because gRPC's fork hooks have to be registered before ours.
+            from heliograph.otel._delivery.grpc_transport import GrpcExporter  # noqa: PLC0415 - needs an extra
+
             self._exporter = GrpcExporter(signal, destination, user_agent)
         else:
             self._exporter = _LazyHttpExporter(destination, user_agent)

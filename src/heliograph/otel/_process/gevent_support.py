@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Support for a process that gevent patches after `configure`.
+"""Support for a process that gevent or eventlet patches after `configure`.
 
 The workers of `gunicorn -k gevent --preload` apply gevent's monkey patches after the fork, when the
 exporter's threads have already started.
@@ -50,22 +50,23 @@ def keep_urllib3_patchable() -> None:
 
 def _subscribe(gevent_events: Any) -> None:
     _import_hook.uninstall()
-
-    def on_event(event: Any) -> None:
-        if (
-            isinstance(event, gevent_events.GeventDidPatchModuleEvent)
-            and event.module_name == "ssl"
-        ):
-            _replace_ssl_context(event.source.orig_SSLContext, event.source.SSLContext)
-
-    gevent_events.subscribers.append(on_event)
+    gevent_events.subscribers.append(lambda _event: _replace_ssl_context())
+    _replace_ssl_context()  # the application may have imported urllib3 before an earlier patch
 
 
-def _replace_ssl_context(original: type, patched: type) -> None:
+def _replace_ssl_context() -> None:
+    monkey: Any = sys.modules.get("gevent.monkey")
+    if not (hasattr(monkey, "get_original") and monkey.is_module_patched("ssl")):
+        return
     for name in "urllib3.util", "urllib3.util.ssl_":
         module: Any = sys.modules.get(name)
-        if getattr(module, "SSLContext", None) is original:
-            module.SSLContext = patched
+        if getattr(module, "SSLContext", None) is monkey.get_original("ssl", "SSLContext"):
+            module.SSLContext = sys.modules["ssl"].SSLContext
+
+
+def can_import_urllib3() -> bool:
+    """Return False if eventlet may yet patch `ssl`, because it announces that to no one."""
+    return "urllib3" in sys.modules or find_spec("eventlet") is None
 
 
 _import_hook: Final = ImportHook({"gevent.events": _subscribe})
