@@ -13,9 +13,9 @@ pytestmark = pytest.mark.slow
 
 
 THRESHOLDS = {
-    ("sync read 1 mapping: CPU time", "pymodbus with decoding", 1.0),
+    ("sync read 1 mapping: CPU time", "pymodbus with decoding", 0.9),
     ("sync read 50 mappings: CPU time", "pymodbus with decoding", 0.5),
-    ("sync write 1 mapping: CPU time", "pymodbus with encoding", 1.5),
+    ("sync write 1 mapping: CPU time", "pymodbus with encoding", 1.0),
     ("sync write 50 mappings: CPU time", "pymodbus with encoding", 1.0),
     ("sync read 1 mapping with configure()", "raw pymodbus with hand-written OpenTelemetry", 1.0),
     ("async read 1 mapping", "raw pymodbus", 1.30),
