@@ -101,6 +101,7 @@ print(json.dumps(sorted(set(sys.modules) - before)))
 def test_entry_points_import_only_the_core_and_the_standard_library(tmp_path):
     imported, _ = run(LOAD_ALL, tmp_path)
 
-    assert {name.partition(".")[0] for name in imported} - sys.stdlib_module_names == {"heliograph"}
+    packages = {name.partition(".")[0] for name in imported} - sys.stdlib_module_names
+    assert packages == {"heliograph", "_heliograph_pytest"}
     heavy = {"asyncio", "heliograph.catalog", "heliograph.otel", "heliograph.modboss._links"}
     assert not heavy.intersection(imported)
