@@ -18,6 +18,7 @@ lazy from rich.live import Live
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import Output, json_option
 from heliograph._cli.seconds import Seconds
+from heliograph._util.preloading import preload
 from heliograph.apps._process_signals import HANG_UP
 lazy from heliograph.apps._demo import Demo, checks
 lazy from heliograph.apps._demo.checks import summarize_checks
@@ -83,6 +84,7 @@ def demo(
     # Only the child processes need these. Importing them here produces the installation hint.
     for package in ("anyio", "pymodbus"):
         import_module(package)
+    preload(Demo)  # the live view would hide that hint
     started_at = time.monotonic()
 
     def say(text: str) -> None:

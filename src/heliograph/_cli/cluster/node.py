@@ -22,6 +22,7 @@ import click
 
 from heliograph._cli.exit_codes import ExitCode
 from heliograph._cli.output import JSON_VERSION, Output, json_option
+from heliograph._util.preloading import preload
 from heliograph.apps._process_signals import shutdown_event
 lazy from heliograph import attach, detach, partisan
 lazy from heliograph.erlang._text import format_term, parse_term
@@ -154,6 +155,7 @@ def node(ctx: click.Context, /, output: Output, **values: Any) -> None:
     Reads one command per line from standard input: members, connections, send NODE NAME TERM
     [ack], broadcast NAME TERM, or leave, which exits.
     """
+    preload(Node)  # a missing extra is not a usage error
     options = _NodeOptions(**values)
     joins = [_parse_join(ctx, text) for text in options.joins]
     cluster_node = _create_node(ctx, options, joins)
