@@ -41,7 +41,8 @@ def reporter(read: str = "reported(self.aggregate.collect())", close: str = "") 
 
 @pytest.mark.medium
 def test_correct_reporter_passes(pytester: pytest.Pytester) -> None:
-    outcomes = run(pytester, reporter())
+    # This process has already imported the plugins.
+    outcomes = run(pytester, reporter(), "-Wignore::pytest.PytestAssertRewriteWarning")
     assert set(outcomes) == {"passed"}
     assert outcomes["passed"] > 100
 

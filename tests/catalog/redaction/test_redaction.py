@@ -600,7 +600,7 @@ def test_sensitive_log_fields_come_from_the_applications_catalogs(monkeypatch):
         "{iban: {type: string, brief: An account, sensitivity: sensitive}}}"
     )
     catalog = Catalog([own, *load("modboss").documents])
-    monkeypatch.setattr(bound_rules, "bridges", [SimpleNamespace(catalog=catalog)])
+    monkeypatch.setattr(bound_rules, "bridges", [SimpleNamespace(loaded_catalog=catalog)])
     catalog.govern(Telemetry())
     assert bound_rules.current_redactor().values.keys == {"iban", "bank.iban"}
 

@@ -462,6 +462,6 @@ class TestScan:
     ) -> None:
         monkeypatch.chdir(request.config.rootpath)
 
-        result = run_cli("catalog", "scan", "src")
+        result = run_cli("catalog", "scan", "src", "--below", ".")
 
         assert result.exit_code == 0, result.stdout

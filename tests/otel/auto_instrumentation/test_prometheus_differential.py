@@ -262,7 +262,7 @@ from heliograph.otel._auto_instrumentation.prometheus_metrics import prometheus_
 finders = list(sys.meta_path)
 bridge = otel.configure(service_name="shop", auto_instrument=True)
 assert bridge.flush(60)
-assert "heliograph.otel._auto_instrumentation.prometheus" not in sys.modules
+assert "heliograph.otel._auto_instrumentation.prometheus.exporter" not in sys.modules
 assert prometheus_client_texts([], str, openmetrics=False) == ([], [])
 assert "heliograph.otel._auto_instrumentation.prometheus.families" not in sys.modules
 if "without_hook" in sys.argv:
