@@ -103,5 +103,5 @@ def test_metrics_are_compared_with_both_forms_of_prometheus_client():
         assert goals[case, "prometheus_client, labels()"] == goal
     assert goals["time a block and record its span", "prometheus_client, labels()"] is None
     assert goals["record a NumPy value in a histogram", "prometheus_client, labels()"] == 1.0
-    assert goals["increment a counter in 8 threads", "prometheus_client, labels()"] == 1.5
+    assert goals["increment a counter in 8 threads", "prometheus_client, labels()"] == 1.0
     assert goals["scrape 1,000 histogram series: bytes sent", "prometheus_client"] == 1.3
