@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Base classes for the public dataclasses that applications load at startup.
 
-`dataclass` compiles each method anew for each class. A class that inherits `__repr__`, `__eq__` and
+`dataclass` compiles new methods for every class. A class that inherits `__repr__`, `__eq__` and
 `__hash__` from here, and passes `repr=False, eq=False`, costs a third less to define.
 """
 

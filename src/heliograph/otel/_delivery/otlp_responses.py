@@ -9,9 +9,9 @@ from heliograph.otel._delivery.delivery_policy import ExportResult, ExportStatus
 from heliograph.otel._delivery.protobuf import format_server_message
 from heliograph.otel._delivery.protobuf_fields import read_fields
 
-_PARTIAL_SUCCESS: Final = 1
-_REJECTED_COUNT: Final = 1
-_MESSAGE: Final = 2
+_PARTIAL_SUCCESS_FIELD: Final = 1
+_REJECTED_COUNT_FIELD: Final = 1
+_MESSAGE_FIELD: Final = 2
 """The field with the text, both in a partial success and in an error's `Status`."""
 _INT64_LIMIT: Final = 2**63
 
@@ -19,8 +19,8 @@ _INT64_LIMIT: Final = 2**63
 def read_response(content: bytes) -> ExportResult:
     """Parse the response to an accepted batch, which may report a partial success."""
     try:
-        partial = _read_field(content, _PARTIAL_SUCCESS, default=b"")
-        rejected = _read_field(partial, _REJECTED_COUNT, default=0)
+        partial = _read_field(content, _PARTIAL_SUCCESS_FIELD, default=b"")
+        rejected = _read_field(partial, _REJECTED_COUNT_FIELD, default=0)
         text = format_server_message(read_message(partial))
     except ValueError as failure:
         raise ValueError("the response is not a valid OTLP message") from failure
@@ -30,7 +30,7 @@ def read_response(content: bytes) -> ExportResult:
 
 def read_message(content: bytes) -> str:
     """Return the text of an error response or a partial success, or raise `ValueError`."""
-    return _read_field(content, _MESSAGE, default=b"").decode()
+    return _read_field(content, _MESSAGE_FIELD, default=b"").decode()
 
 
 def _read_field[T: (int, bytes)](content: bytes, number: int, default: T) -> T:

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final, NamedTuple
 
-_VARINT: Final = 0
-_LENGTH_DELIMITED: Final = 2
+_VARINT_WIRE_TYPE: Final = 0
+_LENGTH_DELIMITED_WIRE_TYPE: Final = 2
 _FIXED_SIZES: Final = {1: 8, 5: 4}
 """The number of bytes in a value, by wire type."""
 _MAX_VARINT_BYTES: Final = 10
@@ -38,9 +38,9 @@ def read_fields(message: bytes) -> Iterator[Field]:
         tag, offset = _read_varint(message, start)
         number, wire_type = divmod(tag, 8)
         value: int | bytes
-        if wire_type == _VARINT:
+        if wire_type == _VARINT_WIRE_TYPE:
             value, end = _read_varint(message, offset)
-        elif wire_type == _LENGTH_DELIMITED:
+        elif wire_type == _LENGTH_DELIMITED_WIRE_TYPE:
             size, offset = _read_varint(message, offset)
             end = offset + size
             value = message[offset:end]

@@ -41,7 +41,7 @@ _MAX_TARGET_LENGTH: Final = _MAX_DESCRIPTION_LENGTH - len(" 404")
 
 # Standalone calls have negative weights, and requests have the others. A failed job that runs
 # directly within a request is not listed separately, so it outweighs the request, unless the root
-# span has a failure of its own. These numbers are stored.
+# span has also failed. These numbers are stored.
 _WEIGHT_REDIS_COMMAND: Final = -2
 _WEIGHT_STANDALONE_CALL: Final = -1
 _WEIGHT_NON_ROOT: Final = 0
