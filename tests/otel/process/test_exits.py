@@ -259,6 +259,38 @@ with uvicorn.Server(uvicorn.Config(None)).capture_signals():
 
 
 @pytest.mark.thorough
+def test_signal_right_after_uvicorn_restores_its_handlers_loses_no_data(
+    receiver: ScriptedCollector,
+) -> None:
+    ends = f"""
+import signal, time, uvicorn
+
+with uvicorn.Server(uvicorn.Config(None)).capture_signals():
+{indent(CONFIGURE, "    ")}
+    read("last")
+os.kill(os.getpid(), signal.SIGTERM)
+while True:
+    time.sleep(0.1)
+"""
+    assert run_and_collect_schemas(receiver, PRELUDE + ends, -signal.SIGTERM) == ["last"]
+
+
+@pytest.mark.thorough
+def test_sigterm_under_uvicorn_does_not_wait_for_other_threads(receiver: ScriptedCollector) -> None:
+    """uvicorn raises the signal again after its graceful shutdown, which ends all threads."""
+    ends = f"""
+import signal, uvicorn
+
+threading.Thread(target=threading.Event().wait).start()
+with uvicorn.Server(uvicorn.Config(None)).capture_signals():
+{indent(CONFIGURE, "    ")}
+    signal.raise_signal(signal.SIGTERM)
+    read("last")
+"""
+    assert run_and_collect_schemas(receiver, PRELUDE + ends, -signal.SIGTERM) == ["last"]
+
+
+@pytest.mark.thorough
 def test_child_forked_in_a_thread_flushes_and_exits(receiver: ScriptedCollector) -> None:
     forks = """
 def fork():

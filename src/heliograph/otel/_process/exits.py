@@ -168,7 +168,7 @@ def _may_be_worker() -> bool:
 
 
 def _before_other_exit_handlers() -> None:
-    install_handlers()  # uvicorn has removed our handlers, and a second signal may arrive
+    install_handlers()  # an event loop that closes removes handlers, and a signal may still arrive
     shut_down_and_wait("first")
 
 

@@ -11,8 +11,9 @@ Hooks:
     signals: Installs handlers for `SIGTERM` and `SIGHUP`, and for SIGINT if it is `SIG_DFL`. Wraps
         the handlers of uvicorn (`Server.handle_exit`) and gunicorn (`Worker.init_signals` and
         `ASGIWorker.init_signals`), `Worker.load_wsgi`, `ASGIWorker.load_wsgi` and
-        `GeventWorker.patch`. In a pool's worker, takes the wakeup descriptor and starts a thread.
-        If disabled, a signal that terminates the process loses pending data.
+        `GeventWorker.patch`. Replaces the module `signal` in `uvicorn.server`, so that it restores
+        our handlers. In a pool's worker, takes the wakeup descriptor and starts a thread. If
+        disabled, a signal that terminates the process loses pending data.
     atexit: Registers the `atexit` handler for the final flush. Asks the persistent workers of
         PyTorch's data loaders to finish before `multiprocessing` terminates them at exit.
     os_exit: Wraps `os._exit`. It flushes in children of `multiprocessing`, and in processes that

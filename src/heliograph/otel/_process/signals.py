@@ -5,8 +5,8 @@
     the flush in a thread and waits briefly. The main thread then resumes, as if the signal had
     arrived later, because it may hold a lock that the flush needs. When the flush has finished, the
     signal is redelivered and terminates the process.
-*   After a graceful shutdown, uvicorn restores the previous handler and raises the signal again.
-    That second signal is blocked until the `atexit` handlers have run.
+*   After a graceful shutdown, uvicorn restores the previous handler and raises the signal again,
+    and its supervisor may send another one. Where it restores `SIG_DFL`, it gets our handler.
 *   gunicorn and uvicorn drain in-flight requests and may be killed while they do, so their handlers
     are wrapped to start flushing periodically.
 *   A pool's worker can miss SIGTERM; see `redeliver_missed_sigterm`.
@@ -29,10 +29,10 @@ import threading
 import time
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial, wraps
+from functools import wraps
 from multiprocessing import active_children, current_process
 from pathlib import Path
-from types import FrameType
+from types import FrameType, SimpleNamespace
 from typing import Any, Final, NamedTuple
 
 from heliograph._util.forks.threads import BackgroundThread
@@ -52,7 +52,6 @@ _ASGI_WORKER_MODULE: Final = "gunicorn.workers.gasgi"
 _REDELIVERY_INTERVAL_S: Final = 0.2
 _MAIN_THREAD_PAUSE_S: Final = 0.5
 
-_blocked_for_uvicorn: Final[set[int]] = set()
 before_serving: Final[list[Callable[[], None]]] = []
 """Called in a gunicorn worker that has dropped its privileges, before its first request."""
 
@@ -89,13 +88,11 @@ def install_handlers() -> None:
     for signum in _TERMINATING_SIGNALS:
         current = signal.getsignal(signum)
         module = getattr(current, "__module__", None) or ""
-        # When uvicorn raises SIGINT again, it becomes a KeyboardInterrupt, except under gunicorn.
-        terminates = signum != signal.SIGINT or "gunicorn.arbiter" in sys.modules
         with suppress(ValueError):  # a subinterpreter can't handle signals
             if current is signal.SIG_DFL and not _is_handled_in_c(signum):
                 _replace_handler(signum, _handle_termination)
-            elif terminates and module.startswith("uvicorn.") and callable(current):
-                _replace_handler(signum, partial(_block_and_handle, _with_periodic_flush(current)))
+            elif module.startswith("uvicorn.") and callable(current):
+                _replace_handler(signum, _with_periodic_flush(current))
             elif _is_gunicorn_handler(signum, module) and callable(current):
                 _replace_handler(signum, _with_periodic_flush(current))
                 signal.siginterrupt(signum, False)  # restore gunicorn's setting
@@ -197,16 +194,11 @@ def release_signals() -> None:
     if (received := _state.received) is not None:
         shut_down_and_wait()
         _terminate(received.signum)
-    if sys.platform != "win32" and _blocked_for_uvicorn:
-        blocked = _blocked_for_uvicorn.copy()
-        _blocked_for_uvicorn.clear()
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, blocked)
 
 
 def reset_signals_in_child() -> None:
     """Discard the signals that the parent had received before the fork."""
     _state.received = None
-    release_signals()
 
 
 # -- gunicorn and uvicorn --------------------------------------------------------------------------
@@ -221,12 +213,14 @@ def patch_servers() -> None:
             process_hooks.patch(worker, "load_wsgi", _after_callbacks)
     if worker := getattr(sys.modules.get("gunicorn.workers.ggevent"), "GeventWorker", None):
         process_hooks.patch(worker, "patch", _between_imports)
-    server: Any = getattr(sys.modules.get("uvicorn.server"), "Server", None)
-    if server is not None:
+    uvicorn = sys.modules.get("uvicorn.server")
+    if server := getattr(uvicorn, "Server", None):
         # `wraps` preserves `__module__`, by which `install_handlers` recognizes uvicorn's handler.
         process_hooks.patch(
             server, "handle_exit", lambda handler: wraps(handler)(_with_periodic_flush(handler))
         )
+        if sys.platform != "win32":
+            process_hooks.patch(uvicorn, "signal", _without_default_handlers)
 
 
 def _then_install_handlers(init_signals: Callable[[Any], None]) -> Callable[[Any], None]:
@@ -266,14 +260,20 @@ def _with_periodic_flush(handler: Callable[..., None]) -> Callable[..., None]:
     return flush_and_handle
 
 
-def _block_and_handle(
-    handler: Callable[[int, Any], object], signum: int, frame: FrameType | None
-) -> None:
-    if sys.platform != "win32":
-        # The mask only applies to this thread, so an external signal still reaches another one.
-        signal.pthread_sigmask(signal.SIG_BLOCK, {signum})
-    _blocked_for_uvicorn.add(signum)
-    handler(signum, frame)
+def _without_default_handlers(signal_module: Any) -> SimpleNamespace:
+    """Return a copy of the `signal` module that installs our handler instead of `SIG_DFL`.
+
+    A worker imports the application after uvicorn has saved `SIG_DFL`. Replacing that handler after
+    uvicorn has restored it would leave a gap, in which a signal terminates without a flush.
+    """
+
+    def set_handler(signum: int, handler: Any) -> Any:
+        if handler is signal.SIG_DFL and signum in _TERMINATING_SIGNALS:
+            _state.replaced[signum] = handler, _handle_termination
+            handler = _handle_termination
+        return signal_module.signal(signum, handler)
+
+    return SimpleNamespace(vars(signal_module) | {"signal": set_handler})
 
 
 # -- Pools and forks -------------------------------------------------------------------------------
