@@ -5,10 +5,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import gc
 import logging
 import traceback
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from itertools import count
 from typing import Any
 
@@ -317,15 +316,9 @@ class TestCancellation:
         assert len(telemetry.list_handlers("a.b")) == 1
 
 
+@pytest.mark.usefixtures("disable_gc")
 class TestStackOverflow:
     """A handler that emits its own event recurses until it reaches the recursion limit."""
-
-    @pytest.fixture(autouse=True)
-    def disable_gc(self) -> Iterator[None]:
-        """On a full stack the collector's callbacks fail, and pytest blames the test for it."""
-        gc.disable()
-        yield
-        gc.enable()
 
     @pytest.mark.medium
     @pytest.mark.parametrize("depth", range(40))

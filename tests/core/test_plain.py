@@ -338,6 +338,7 @@ class TestNothingIsRaised:
         assert len(converted) == WIDE.items + 1
         assert converted["…"] == f"{10**9 - WIDE.items} more"
 
+    @pytest.mark.usefixtures("disable_gc")
     def test_conversion_succeeds_with_a_full_stack(self) -> None:
         def deeper(value: object) -> object:
             try:

@@ -388,6 +388,7 @@ def test_generator_span_discards_its_baggage(span):
 
 
 @pytest.mark.medium
+@pytest.mark.usefixtures("disable_gc")
 def test_span_restores_the_context_after_a_recursion_error(harness):
     def walk(worker):
         # Only the deepest frames have a span, because each one formats the whole traceback.
