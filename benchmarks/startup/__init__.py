@@ -102,18 +102,18 @@ provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter(sys.argv[1] + "/
 trace.set_tracer_provider(provider)
 """
 _SDK_METRICS_AND_LOGS = """
-from opentelemetry import _logs, metrics
-from opentelemetry.exporter.otlp.proto.http._log_exporter import OTLPLogExporter
+from opentelemetry import logs, metrics
+from opentelemetry.exporter.otlp.proto.http.log_exporter import OTLPLogExporter
 from opentelemetry.exporter.otlp.proto.http.metric_exporter import OTLPMetricExporter
-from opentelemetry.sdk._logs import LoggerProvider
-from opentelemetry.sdk._logs.export import BatchLogRecordProcessor
+from opentelemetry.sdk.logs import LoggerProvider
+from opentelemetry.sdk.logs.export import BatchLogRecordProcessor
 from opentelemetry.sdk.metrics import MeterProvider
 from opentelemetry.sdk.metrics.export import PeriodicExportingMetricReader
 reader = PeriodicExportingMetricReader(OTLPMetricExporter(sys.argv[1] + "/v1/metrics"))
 metrics.set_meter_provider(MeterProvider([reader], resource=resource))
 loggers = LoggerProvider(resource=resource)
 loggers.add_log_record_processor(BatchLogRecordProcessor(OTLPLogExporter(sys.argv[1] + "/v1/logs")))
-_logs.set_logger_provider(loggers)
+logs.set_logger_provider(loggers)
 """
 _SDK_SPAN = """
 ready = time.process_time_ns()
