@@ -76,6 +76,7 @@ HEADLINES = (
         "The same, also exporting its log record",
         "increment a counter without `log: false`, and export its log record",
         _WITH_LABELS,
+        in_readme=True,
         summary=_LOGGED_METRICS,
     ),
     Headline("Increment a counter in 8 threads", "increment a counter in 8 threads", _WITH_LABELS),
@@ -140,12 +141,14 @@ HEADLINES = (
         "Export a `logging` line",
         "CPU time of a log line, configure()",
         _SDK_LOGGING,
+        in_readme=True,
         summary=_LOGS,
     ),
     Headline(
         "Export a logged exception with 30 frames",
         "CPU time of a logged exception with 30 frames, configure()",
         _SDK_LOGGING,
+        in_readme=True,
         summary=_LOGS,
     ),
     Headline(
