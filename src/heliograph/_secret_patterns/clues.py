@@ -33,6 +33,7 @@ _PAIR: Final = lazy_pattern(rf"""\(b?["']([{_WORD}]{{1,128}}+)["'],""")
 _LONG_OPTION: Final = lazy_pattern(r"(--[\w-]{1,126}+)")
 _SQL_PASSWORD: Final = lazy_pattern(r"(?i)password ++'")
 _PARAMETER: Final = lazy_pattern(r'&([^&=\s"]{0,768}+)=')
+_END_OF_ENCODED_NAME: Final = lazy_pattern(r"%[0-9A-Fa-f]{2}[\w.+-]*+=")
 _LONG_SEGMENT: Final = lazy_pattern(r"/[\w.:=+~$%-]{20}")
 _PATH_KEYWORDS: Final = {
     *ONE_TIME_KEYWORD.lower().split("|"),
@@ -57,7 +58,13 @@ def has_name(text: str, is_wanted: Callable[[str], bool]) -> bool:
             if is_wanted(name) or is_wanted(last_word):
                 return True
     has_pair = ("(" in text or "[" in text) and ("'" in text or '"' in text)
-    return has_pair and any(map(is_wanted, find_all(_PAIR, text.replace("[", "("))))
+    return (
+        (has_pair and any(map(is_wanted, find_all(_PAIR, text.replace("[", "(")))))
+        # The ends of names in a percent-encoded form, and in a multipart form or its `repr`.
+        or ("%" in text and "%5" in text)
+        or ("\r" in text and '"\r' in text)
+        or ("\\" in text and '"\\r' in text)
+    )
 
 
 @lru_cache(4096)
@@ -73,11 +80,12 @@ def may_name_a_secret(text: str, folded: str) -> bool:
         has_name(text, is_secret)
         or ("-" in text and "--" in text and any(map(is_secret, find_all(_LONG_OPTION, text))))
         or ("'" in text and "password " in folded and _SQL_PASSWORD.search(text) is not None)
-        # The ends of names in a percent-encoded form, and in a multipart form or its `repr`.
-        or ("%" in text and "%5" in text)
-        or ("\r" in text and '"\r' in text)
-        or ("\\" in text and '"\\r' in text)
     )
+
+
+def has_encoded_name(text: str) -> bool:
+    """Return whether a name with a percent-encoded character precedes an equals sign."""
+    return _END_OF_ENCODED_NAME.search(text) is not None
 
 
 def may_have_parameter(text: str) -> bool:

@@ -40,6 +40,7 @@ _NEXT_VALUE: Final = lazy_pattern(r'"\s*+([:,])\s*+(?:(?=[\[{])|("[^"]*+"?|[\w.+
 _BRACKET: Final = lazy_pattern(r'"[^"]*+"?|([\[{])|([\]}])')
 _END_OF_PAIR: Final = lazy_pattern(r"\s*+(?:\]|…|\Z)")
 _MAX_SIMPLE_LENGTH: Final = 1024
+_MAX_NAME_LENGTH: Final = 1024
 _MAX_NUMBER_LENGTH: Final = 64
 
 
@@ -122,7 +123,10 @@ def _find_private_strings(document: str, rules: Rules) -> Iterator[_String]:
         names = set(compress(strings, map(contains, between[1:], repeat(":"))))
         names.update(compress(strings, map(contains, between, repeat("["))))
         names.update(compress(distinct, map(contains, distinct, repeat("--"))))
-        if private := {name for name in names if rules.hides(_decode(name), "")}.union(redacted):
+        # Names are cached, so an item such as a prompt mustn't be passed whole.
+        private = {name for name in names if rules.hides(_decode(name)[-_MAX_NAME_LENGTH:], "")}
+        private.update(redacted)
+        if private:
             lengths = [*accumulate(map(len, parts))]
             for index in compress(range(1, len(parts), 2), map(private.__contains__, strings)):
                 position = start + lengths[index - 1] + index  # each part has a quote before it

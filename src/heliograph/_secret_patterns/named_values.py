@@ -29,6 +29,9 @@ _QUOTED: Final = (
 )
 # Punctuation only ends an unquoted value where it looks like a separator, since passwords have it.
 UNQUOTED: Final = r"""(?:[^\s&;,"']++|[;,"'](?=[^\s&;,"')\]}>])(?![\w.-]++=))++"""
+# A mask that ends a quoted or bracketed text. Masking it again would take what follows with it.
+MASKED: Final = r"""\*{3}[\\"')\]}>]++(?:(?<=\\)[nr]|(?!\w))"""
+_MASKED: Final = lazy_pattern(MASKED)
 # `['x']` or `Secret('x')`, up to the first closing bracket or line break. A run of backslashes is
 # consumed as a whole, because `_QUOTED` would otherwise rescan it from each position.
 _BRACKETED: Final = rf"""\w*+[\[({{](?:{_QUOTED}|\\++|[^\])}}"'\n])*+[\])}}]?"""
@@ -47,7 +50,8 @@ _HEADER_NAMES: Final = ("authorization", "cookie")
 _HEADER_VALUE: Final = lazy_pattern(
     rf"(?:{_QUOTED}|{_BRACKETED})(?:[=;][^\r\n]*)?"  # more cookies follow `cart[0]=1`
     rf'|{_AUTH_SCHEME}(?!"|[\w-]++="?\w){UNQUOTED}'  # one token, unlike `Token id=1, key=x`
-    r"|(?:[a-z]++|\*++)(?= \(|, )"  # prose, as in `authorization: declined, order=17`
+    # Prose, as in `authorization: declined, order=17`. A cookie without a value looks the same.
+    r"|(?:(?i:(?<=authorization: )|(?<=authorization=))[a-z]++|\*++)(?= \(|, )"
     r"|\*++(?![^\s&])|[^\r\n]*"
 )
 # `?`, `%s`, `%(name)s`, `$1` or `:name`, which stand in for the secret.
@@ -79,9 +83,8 @@ _SQL_BRACKETS: Final = lazy_pattern(_BRACKETED)
 STRING_LITERAL: Final = lazy_pattern(r"""(["'])((?:(?!\1)[^\\]|\\.)*+)(\1?)""")
 # The start of an error's text, as in `jwt.ExpiredSignatureError: Signature has expired`.
 _EXCEPTION_LABEL: Final = lazy_pattern(r"(?:[A-Z][A-Za-z0-9]*)?(?:Error|Exception): +")
-LONE_IDENTIFIER: Final = r"(?=[^\s\d]*+\d)\S{6,}+(?![^\r\n])"
-"""A single word with a digit, up to the end of the line. It may be the token that was rejected."""
-_LONE_IDENTIFIER: Final = lazy_pattern(LONE_IDENTIFIER)
+# A single word with a digit, up to the end of the line. It may be the token that was rejected.
+_LONE_IDENTIFIER: Final = lazy_pattern(r"(?=[^\s\d]*+\d)\S{6,}+(?![^\r\n])")
 # The cause in `failed to refresh token: connection refused`. A test for prose in general would
 # expose the first word of a passphrase, whereas this can only expose a listed word or a status.
 _CAUSE: Final = lazy_pattern(
@@ -96,6 +99,7 @@ _CAUSE: Final = lazy_pattern(
         ) [ ] ["'`]? \w
     )"""
 )
+_HARMLESS_VALUES: Final = (_SQL_PLACEHOLDER, _FLAG, _PADDING, _CAUSE, _MASKED)
 # A language model's speed, as in `time to first token: 212 ms` or `ms/token=12.5`.
 _TOKEN_RATE: Final = lazy_pattern(
     r"(?i)(?:(?<=\bfirst )|(?<=\bper )|(?<=\bms/)|(?<=\bs/))token(?:: |=)"
@@ -205,7 +209,7 @@ def _has_harmless_value(match: re.Match[str], name: str) -> bool:
     """Return whether what follows a secret name is a placeholder, a flag, a port or a message."""
     text = match.string
     start = match.end()
-    if any(value.match(text, start) for value in (_SQL_PLACEHOLDER, _FLAG, _PADDING, _CAUSE)):
+    if any(value.match(text, start) for value in _HARMLESS_VALUES):
         return True
     if _AWS_SECRET_NAME.match(text, match.start()) or _TOKEN_RATE.match(text, match.start()):
         return True
@@ -225,7 +229,9 @@ def find_sensitive_values(text: str, keys: frozenset[str], syntax: Syntax) -> It
         start = match.end()
         key = "".join(match.groups(""))
         is_prose = match[0].rstrip().removesuffix(":").rstrip() == key
-        if start < end or key not in keys or is_prose or _SQL_PLACEHOLDER.match(text, start):
+        if start < end or key not in keys or is_prose:
+            continue
+        if _SQL_PLACEHOLDER.match(text, start) or _MASKED.match(text, start):
             continue
         pattern = _PRINTED_VALUE if _CONTAINER_START.match(text, start) else _ASSIGNED_VALUE
         for value in _match_value(text, start, pattern, syntax):

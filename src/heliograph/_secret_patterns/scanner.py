@@ -15,12 +15,7 @@ from typing import Any, Final, NamedTuple
 from heliograph._plain import WIDE, Limits, Plain, plain
 from heliograph._secret_patterns import text as patterns
 from heliograph._secret_patterns.json_text import redact_json
-from heliograph._secret_patterns.named_values import (
-    LONE_IDENTIFIER,
-    Syntax,
-    find_rejected_inputs,
-    redact_ranges,
-)
+from heliograph._secret_patterns.named_values import Syntax, find_rejected_inputs, redact_ranges
 from heliograph._secret_patterns.truncation import SCAN_MARGIN
 from heliograph._secret_patterns.urls import (
     MAX_BULK_LENGTH,
@@ -38,11 +33,17 @@ MAX_SHORT_TEXT_LENGTH: Final = 1024
 # The ASCII ranges are redundant, but `re` tests them faster than `\w`.
 _SINGLE_WORD: Final = lazy_pattern(r"[a-zA-Z0-9_.\w-]{1,128}+")
 _LONG_OPTION: Final = lazy_pattern(r"--[\w-]{1,128}")
+# `fernet.InvalidToken: ` or `InvalidToken: `, unlike a header such as `Cookie: ` after a stack. The
+# message must start with a word or a status, because it may otherwise be the rejected token.
+_EXCEPTION_CLASS: Final = (
+    r"(?:(?:[\w<>]++\.)++[A-Z]|[A-Z]++[a-z]++[A-Z])[A-Za-z0-9]*+(?<!Password): "
+    r"(?=(?:[A-Z]?[a-z']++|[A-Z]{1,5}|\d{3})[,.:]?(?!\S))"
+)
 # A stack trace's frame with its source lines, or the statement in one of SQLAlchemy's errors. The
 # last frame includes the exception's class, which isn't the name of the message that follows it.
 _CODE: Final = lazy_pattern(
     r'(?m)^(?P<indent>[ |]++)File "[^\n]*+(?:\n(?P=indent)  [^\n]*+)*+'
-    rf"(?:\n[ |]*+(?:[\w<>]++\.)*+[A-Z][A-Za-z0-9]*+: (?!{LONE_IDENTIFIER}))?"
+    rf"(?:\n[ |]*+{_EXCEPTION_CLASS})?"
     r"|^\[SQL: (?s:.*?)(?:\]$|\Z)"
 )
 

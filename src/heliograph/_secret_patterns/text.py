@@ -24,13 +24,24 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from heliograph._secret_patterns import clues, named_values, urls
-from heliograph._secret_patterns.named_values import STRING_LITERAL, UNQUOTED, Syntax, redact_ranges
+from heliograph._secret_patterns.named_values import (
+    MASKED,
+    STRING_LITERAL,
+    UNQUOTED,
+    Syntax,
+    redact_ranges,
+)
 from heliograph._secret_patterns.urls import REDACTED, find_all, is_secret, substitute
 from heliograph._util.lazy_patterns import lazy_pattern
 
 # In free text, a space or a double quote ends the URL.
 _PARAMETER_NAME_IN_TEXT: Final = (
     rf'{urls.NAME_START}((?:(?![\s"]){urls.NAME_CHARACTER}){{0,768}}){urls.NAME_END}'
+)
+_PARAMETER_VALUE_IN_TEXT: Final = f"(?!{MASKED}){UNQUOTED}"
+# `api%5Fkey=`. No delimiter precedes the first field of a form, unlike a URL's parameters.
+_ENCODED_FIELD_NAME: Final = (
+    r"""(?<![^\s"'?&;])([\w.+-]{0,128}+(?:%[0-9A-Fa-f]{2}[\w.+-]{0,128}+){1,64}+)=(?!=)"""
 )
 
 # Credentials that are recognized by their format.
@@ -65,23 +76,26 @@ _PRIVATE_KEY: Final = lazy_pattern(
 )
 
 # Database values. The group is the prefix that stays visible.
-_SQLALCHEMY_PARAMETERS: Final = lazy_pattern(r"(\[parameters: ).*")
+_SQLALCHEMY_PARAMETERS: Final = lazy_pattern(rf"(\[parameters: )(?!{MASKED}).*")
 # In SQLAlchemy's statement log.
 _LOGGED_PARAMETERS: Final = lazy_pattern(
     r"(\[(?:generated in|cached since|no key|raw sql|insertmanyvalues"
-    r"|caching disabled|dialect [\w+]{1,64} does not support caching)[^\]\n]{0,160}\] )[(\[{].*"
+    r"|caching disabled|dialect [\w+]{1,64} does not support caching)[^\]\n]{0,160}\] )"
+    r"\w*+[(\[{].*"
 )
 # In the errors of PostgreSQL and asyncpg.
 _VALUES_IN_ERROR: Final = lazy_pattern(
     r"(Failing row contains |portal parameter \$\d{1,5} = "
-    r"|invalid input (?:syntax for type|value for enum|for query argument) [^:\n]{1,128}: ).*"
+    r"|invalid input (?:syntax for type|value for enum|for query argument) [^:\n]{1,128}: )"
+    rf"(?!{MASKED}).*"
 )
 # In the `repr` of a t-string, which separates each value from the name before it.
 _INTERPOLATIONS: Final = lazy_pattern(r"(interpolations=)\(Interpolation\(.*")
-# A statement up to `VALUES`, its columns, and its rows up to the end of the line.
+# A statement up to `VALUES`, its columns, and its rows up to the end of the line. The last string
+# may be truncated, but the apostrophe of a word such as "can't" doesn't start one.
 _INSERT: Final = lazy_pattern(
     r"(?i)(insert into [^\s(]{1,256}+\s*+\(([^()]*+)\)\s*+values\s*+)"
-    r"((?:'[^']*+'?|[(,]\s*+|[^\n])*+)"
+    r"((?:'[^']*+'|(?<![a-z]{2})'[^']*+|[(,]\s*+|[^\n])*+)"
 )
 _SQL_COLUMN: Final = lazy_pattern(r"(\w[\w .-]{0,127}+)")
 _SQL_STRING: Final = lazy_pattern(r"(?:'[^']*+'?)++")
@@ -133,6 +147,8 @@ def redact_certain_secrets(text: str) -> str:
         text = substitute(_PRIVATE_KEY, _mask_after_prefix, text)
     if "=" in text and clues.has_name(text, is_secret):
         text = redact_ranges(text, named_values.find_secret_values(text, only_assigned=True))
+    if "%" in text:
+        text = _redact_encoded_fields(text)
     return substitute(_SIGNED_JSON, _mask, text) if "eyJ" in text else text
 
 
@@ -197,8 +213,15 @@ def _redact_delimited(text: str, syntax: Syntax) -> str:
     if searches:
         text = redact_ranges(text, chain(*searches))
     if clues.may_have_parameter(text):
-        text = urls.redact_parameters(text, _PARAMETER_NAME_IN_TEXT, UNQUOTED)
-    return text
+        text = urls.redact_parameters(text, _PARAMETER_NAME_IN_TEXT, _PARAMETER_VALUE_IN_TEXT)
+    return _redact_encoded_fields(text) if "%" in text else text
+
+
+def _redact_encoded_fields(text: str) -> str:
+    """Mask the fields of a form whose secret names have a percent-encoded character."""
+    if not clues.has_encoded_name(text):
+        return text
+    return urls.redact_parameters(text, _ENCODED_FIELD_NAME, _PARAMETER_VALUE_IN_TEXT)
 
 
 def _redact_quoted_values(text: str, folded: str) -> str:

@@ -63,8 +63,10 @@ _MAX_NAME_LENGTH: t.Final = 1024
 
 # The parts of a URL.
 # A user and a password with a slash, unlike a port or its placeholder and a path.
+# A port may also end the URL, or precede another host.
 _SLASHED_LOGIN: t.Final = (
-    r'[\w.-]*:(?!\d*[/?#]|[{<$%\\])[^\s"@]{1,256}(?:@[^/\s"]*)?'
+    r"[\w.-]*:(?!\d*[/?#]|\d{2,5}[,;&|'\\)\]>]|[{<$%\\])"
+    r'[^\s"@]{1,256}(?:@[^/\s"]*)?'
 )
 # `://user:password@` or `://token@`.
 _USERINFO: t.Final = (
@@ -84,6 +86,8 @@ NAME_START: t.Final = r"(?:[?&;#]|%(?:25)?(?:3[BFbf]|26))"
 NAME_CHARACTER: t.Final = r"(?:[^?&;#=%]|%(?!(?:25)?(?:3[BDFbdf]|26)))"
 NAME_END: t.Final = r"(?:=|%(?:25)?3[Dd])"
 _PARAMETER_NAME: t.Final = rf"{NAME_START}({NAME_CHARACTER}{{0,768}}){NAME_END}"
+# A percent-encoded byte, which is encoded twice in a nested URL.
+_ESCAPE: t.Final = r"%(?:25)?([0-9A-Fa-f]{2})"
 _PARAMETER_VALUE: t.Final = r"[^&]+"
 # This also ends with a string literal, as in the `repr` of a URL object.
 _PARAMETER_VALUE_IN_TEXT: t.Final = r"(?!'[,)\]>])[^&]+?(?=&|'[,)\]>]|\Z)"
@@ -241,9 +245,10 @@ def url_of(value: object) -> t.Any:
 @lru_cache(4096)
 def is_secret_parameter(name: str) -> bool:
     """Return whether a query parameter's name, which may be encoded, is secret."""
+    name = re.sub(_ESCAPE, lambda escape: chr(int(escape[1], 16)), name)
     if name.lower() in _URL_ONLY_SECRET_NAMES:
         return not is_allowed(name)
-    return is_secret(re.sub("%(?:25)?[0-9A-Fa-f]{2}", "_", name))
+    return is_secret(name)
 
 
 def redact_userinfo(text: str, pattern: str = _USERINFO) -> str:

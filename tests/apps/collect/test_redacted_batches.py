@@ -11,6 +11,7 @@ import pytest
 from heliograph.apps.collect import Batch, SpanEvent, SpanLink
 from heliograph.apps.collect._printed_views import Viewer, json_objects
 from heliograph.apps.collect._redacted_batches import MAX_UNMASKED_NAMES, redact_batch
+from heliograph.catalog._mapping.log_body import format_body
 from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 from tests.support.otlp_samples import (
     SOURCE,
@@ -42,6 +43,7 @@ def redact(attributes: dict[str, Any]) -> tuple[Any, set[str]]:
         ("note", "pwd=*** token=hunter2", f"{MARK} pwd=*** token=***"),
         ("note", "pwd=REDACTED token=hunter2", f"{MARK} pwd=*** token=***"),
         ("note", "{'cookie': ***, 'pwd': 'hunter2'}", f"{MARK} {{'cookie': ***, 'pwd': ***}}"),
+        ("note", '"Authorization: ***" pwd=hunter2', f'{MARK} "Authorization: ***" pwd=***'),
         ("cookie", "a: ***, b: hunter2", f"{MARK} ***"),
         ("headers", {"host": "mill", "cookie": "a"}, {"host": "mill", "cookie": f"{MARK} ***"}),
         ("command", ["mill", "--token", "hunter2"], ["mill", "--token", f"{MARK} ***"]),
@@ -106,6 +108,32 @@ def test_body_that_repeats_a_scrubbed_attribute_is_marked(value: str, shown: str
     (printed,) = json_objects(Batch(logs=(log,)), set())
 
     assert printed["body"] == shown
+
+
+@pytest.mark.parametrize(
+    "masked",
+    [
+        "Authorization: ***",
+        "Authorization: Bearer ***",
+        "Cookie: ***\r\nHost: mill",
+        "connect(password=***)\nfailed",
+        "GET /a?token=***\nfailed",
+        "[parameters: ***]",
+        "Failing row contains ***",
+    ],
+)
+def test_body_that_quotes_masked_text_is_not_marked(masked: str) -> None:
+    attributes = {"note": masked, "sacks": 7}
+    logs = (
+        build_log(event_name="sent", body=format_body("sent", attributes), attributes=attributes),
+        build_log(body=f'saw "{masked}" in request 7'),
+        build_log(body=f"got {ValueError(masked)!r} in request 7"),
+    )
+    names: set[str] = set()
+
+    redact_batch(Batch(logs=logs), DisplayRedactor(), names)
+
+    assert not names
 
 
 def test_names_are_limited_but_all_values_are_marked() -> None:

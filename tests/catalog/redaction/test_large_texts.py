@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import pytest
 
+from heliograph._secret_patterns import json_text
 from heliograph._secret_patterns.scanner import SecretScanner
 from heliograph._secret_patterns.urls import redact_url
 from heliograph.catalog._redaction.display_redactor import DisplayRedactor
@@ -68,6 +69,7 @@ TEXTS = {
     "bot tokens": Text("", "/bot#:abcdefghijklmnopqrst"),
     "known route": Text("/invoices", "/ab", redact=with_known_route),
     "encoded part": Text("pwd%3D", "a%20b"),
+    "encoded names": Text("", "a%5F#=1 ", "api%5Fkey=x"),
     "encoded parts": Text("", "/a%20#"),
     "INSERT without a secret": Text(
         "INSERT INTO a (b, c) VALUES ", "(#,1.5),", "", SCANNER.statement
@@ -130,6 +132,22 @@ def measure_process(text, length):
 @pytest.mark.parametrize("name", ["INSERT without a secret", "double-quoted value", "SQL literal"])
 def test_long_match_takes_little_memory(name):
     assert measure_memory(TEXTS[name], 100_000) < 10
+
+
+def test_long_string_of_a_document_is_not_retained():
+    prompt = Text('["', "a -- b ", '"]')
+    SCANNER.text(prompt.generate(1000))  # compiles the patterns
+    document = prompt.generate(100_000)
+
+    tracemalloc.start()
+    try:
+        SCANNER.text(document)
+        snapshot = tracemalloc.take_snapshot()
+    finally:
+        tracemalloc.stop()
+
+    splits = snapshot.filter_traces([tracemalloc.Filter(True, json_text.__file__)])
+    assert sum(trace.size for trace in splits.traces) < len(document) / 10
 
 
 @pytest.mark.slow

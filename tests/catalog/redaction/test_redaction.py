@@ -89,6 +89,8 @@ def test_strings_and_codes_under_a_secret_name_are_secret(name, value):
         ("/a?login%3Apwd=x&login:pwd=y", "", "/a?login%3Apwd=***&login:pwd=***"),
         ("/a?api+key=x&api%5Fkey=y&api key=z", "", "/a?api+key=***&api%5Fkey=***&api key=***"),
         ("/a?next=%3Fu%255Bpwd%255D%3Dx", "", "/a?next=%3Fu%255Bpwd%255D%3D***"),
+        ("/a?pass%77ord=x&%6Bey=y&%6E=1", "", "/a?pass%77ord=***&%6Bey=***&%6E=1"),
+        ("/a?next=%3Fpass%2577ord%3Dx", "", "/a?next=%3Fpass%2577ord%3D***"),
         ("/a?%2Fb%3Fcode%3Dx", "", "/a?%2Fb%3Fcode%3D***"),
         ("/a?%24top=5&token%20type=x", "", "/a?%24top=5&token%20type=x"),
         ("/a#access_token=x", "", "/a#access_token=***"),
@@ -209,6 +211,11 @@ TEXTS_WITH_SECRETS = [
     ("Authorization: Token x next", "Authorization: *** next"),
     ('Authorization: Digest user="a", response="x"\nHost: h', "Authorization: ***\nHost: h"),
     ("Cookie: a=x; b=y\r\nHost: h", "Cookie: ***\r\nHost: h"),
+    ("Cookie: consent, sid=x", "Cookie: ***"),
+    ("Cookie: ***; sid=x", "Cookie: ***"),
+    ("password=***)x n=1", "password=*** n=1"),
+    ('curl -H "Authorization: Bearer x" h', 'curl -H "Authorization: ***" h'),
+    ("f({'authorization': 'x'}) failed", "f({'authorization': ***}) failed"),
     ('name="password"\r\n\r\nx\r\n--', 'name="password"\r\n\r\n***\r\n--'),
     ("run --password x --user ada", "run --password *** --user ada"),
     ("['run', '--password', 'a b', '-v']", "['run', '--password', ***, '-v']"),
@@ -257,6 +264,11 @@ TEXTS_WITH_SECRETS = [
     ("GET /a?q=password%3Dx&n=%201", "GET /a?q=password%3D***&n=%201"),
     ("GET /a?q=my+password%253Dx", "GET /a?q=my+password%253D***"),
     ("GET /a?db=redis%3A%2F%2Fann%3Ax%40cache", "GET /a?db=redis%3A%2F%2F***%40cache"),
+    ("GET /a?pass%77ord=x&n=1 200", "GET /a?pass%77ord=***&n=1 200"),
+    ("api%5Fkey=x&n%5F1=1", "api%5Fkey=***&n%5F1=1"),
+    ("got b'user%5Bapi%5Fkey%5D=x' n=1", "got b'user%5Bapi%5Fkey%5D=***' n=1"),
+    ("user%5Bpassword%5D%5B%5D=x&n=1", "user%5Bpassword%5D%5B%5D=***&n=1"),
+    ("login%3Apwd=x&n=1", "login%3Apwd=***&n=1"),
     ("GET /a?h=Bearer%20a1b2c3d4", "GET /a?h=Bearer%20***"),
     ("GET /a?f=%7B%22pwd%22%3A%22x%22%7D", "GET /a?f=%7B%22pwd%22%3A%22***%22%7D"),
     # A cause is only kept if it starts with a listed word, and never after a password's name.
@@ -272,8 +284,15 @@ TEXTS_WITH_SECRETS = [
     ),
     # A stack trace's last line starts with a class, and not with a name.
     (f"{FRAME}InvalidToken: a1b2c3d4", f"{FRAME}InvalidToken: ***"),
-    (f"{FRAME}InvalidToken: pwd=x", f"{FRAME}InvalidToken: pwd=***"),
+    (f"{FRAME}InvalidToken: bad pwd=x", f"{FRAME}InvalidToken: bad pwd=***"),
     (f"{FRAME}OSError: a\nPassword: my x", f"{FRAME}OSError: a\nPassword: *** x"),
+    (f"{FRAME}app.InvalidToken: a1b2c3d4 is old", f"{FRAME}app.InvalidToken: *** is old"),
+    (f"{FRAME}app.WrongPassword: hunter", f"{FRAME}app.WrongPassword: ***"),
+    # A stack without an exception may be followed by anything.
+    (f"{FRAME}Authorization: Token a1b2c3d4", f"{FRAME}Authorization: ***"),
+    (f"{FRAME}Cookie: a=b; sid=x", f"{FRAME}Cookie: ***"),
+    (f"{FRAME}ApiKey: a1b2c3d4 n=1", f"{FRAME}ApiKey: *** n=1"),
+    (f"{FRAME}SECRET: 'a b'", f"{FRAME}SECRET: ***"),
     # Fixed formats.
     (f"POST /bot8123456790:AA{KEY}/sendMessage", "POST /bot8123456790:***/sendMessage"),
     (f"GET /file/bot8123456790%3AAA{KEY}/a", "GET /file/bot8123456790%3A***/a"),
@@ -289,6 +308,9 @@ TEXTS_WITH_SECRETS = [
     ("[SQL: x]\n[parameters: ('a]', 'b')]\n(Help)", "[SQL: x]\n[parameters: ***]\n(Help)"),
     ("[parameters: ('truncat", "[parameters: ***]"),
     ("[generated in 0.0001s] ('a', 'b')", "[generated in 0.0001s] ***"),
+    ("[raw sql] frozendict({'a': 'b'})", "[raw sql] ***"),
+    ("insert into a (pwd) values ('a\ntruncat", "insert into a (pwd) values (***"),
+    ("insert into a (pwd) values (?) can't\nn=1", "insert into a (pwd) values (?) can***\nn=1"),
     ("DETAIL:  Failing row contains (1, b).", "DETAIL:  Failing row contains ***"),
     (
         "insert into a (id, password) values (1, 'it''s'),\n(2, ?)\nand 'more'",
@@ -332,6 +354,7 @@ def test_quick_tests_skip_nothing_that_the_patterns_would_redact(monkeypatch):
 
     monkeypatch.setattr(secret_clues, "may_name_a_secret", lambda *_: True)
     monkeypatch.setattr(secret_clues, "may_have_parameter", lambda _: True)
+    monkeypatch.setattr(secret_clues, "has_encoded_name", lambda _: True)
     monkeypatch.setattr(secret_clues, "may_have_path_token", lambda _: True)
     monkeypatch.setattr(text_patterns, "_may_have_prefixed_key", lambda _: True)
 
@@ -383,6 +406,11 @@ def test_quick_tests_skip_nothing_that_the_patterns_would_redact(monkeypatch):
         "GET /services/Trading/Bonds/getOpenPositionsByAccount",
         "GET /api/webhooks/42/0c9d8f6e-51b7-4c1e-9a53-7be2d1f0a6c4",
         "GET http://mail:8080/users/ann@mill.example and http://mail:{port}/@ann",
+        "mongodb://db1:27017,db2:27017/shop?appName=ann@mill",
+        "GET /a?origin=http://localhost:3000&next=/home&to=ann@mill.example",
+        "[mail](http://mail:8080)/[ann](mailto:ann@mill.example)",
+        f"{FRAME}TokenExpired: expired",
+        "user%5Bname%5D=ann&sort%5Fkey=1 a%2Bjwt%2Bb==",
         "task-1",
         "sk-SK",
         f"task-{KEY}",
@@ -504,6 +532,10 @@ def test_sensitive_key_is_masked_in_a_list_of_pairs():
         ('{"a": "token=", "b": "cookie=x", "n": 1}', '{"a": "token=", "b": "cookie=***", "n": 1}'),
         ('["--token", "x=", "pwd=x", 1]', '["--token", "x=", "pwd=***", 1]'),
         ('["pwd=x", 1]', '["pwd=***", 1]'),
+        ("user%5Bpwd%5D=x&n=1", "user%5Bpwd%5D=***&n=1"),
+        ("n=1&api%5Fkey=x", "n=1&api%5Fkey=***"),
+        ("https://h/a?pass%77ord=x&n=1", "https://h/a?pass%77ord=***&n=1"),
+        ("mongodb://a:27017,b:27017/c?app=d@e", "mongodb://a:27017,b:27017/c?app=d@e"),
         ("secrets:read n=1", "secrets:read n=1"),
         ("sk-bratislava-warehouse-north", "sk-bratislava-warehouse-north"),
         ("docker://shop:v1/base@sha256:ab12", "docker://shop:v1/base@sha256:ab12"),
@@ -539,6 +571,8 @@ def test_json_stays_valid(value, expected):
         ("sent \x1b[36memail\x1b[0m=a@b n=1", "sent email=*** n=1"),
         ("{'email': 'a b', 'n': 1}", "{'email': ***, 'n': 1}"),
         ("Order(email=Address(home=('a', 'b'), work='c'))", "Order(email=***"),
+        ("user%5Bemail%5D=a%40b&n=1", "user%5Bemail%5D=***&n=1"),
+        ('name="email"\r\n\r\na@b\r\n--', 'name="email"\r\n\r\n***\r\n--'),
         ("Unknown email: try again", "Unknown email: try again"),
         ("WHERE email = ? AND has_email=1", "WHERE email = ? AND has_email=1"),
     ],
@@ -609,7 +643,7 @@ REPEATED_UNITS = r"""
     a a. aA - --a ? ?a &a= ?token= %3F %5B ?%5B :// ://a: ://: @ / /reset/ [ ( { \ eyJ cookie:
     token= token=[ token=a, token=a,b (' ('a',' ('a'," token=\" token=%( token=:
     reset reset%2F /a1 %3A --a',' password % ?% %25 ?a+ ` `token`= token=''' token=cookie:
-    sk- .sk-a ask- TokenError: a.TokenError
+    a%5F '%5F token=***) sk- .sk-a ask- TokenError: a.TokenError
 """
 
 

@@ -21,8 +21,9 @@ from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 
 UNMASKED: Final = "arrived unmasked"
 MAX_UNMASKED_NAMES: Final = 100
-# What heliograph and OpenTelemetry's instrumentations put in place of a secret.
-_MASK: Final = re.compile(f"{re.escape(REDACTED)}|REDACTED")
+# What heliograph and OpenTelemetry's instrumentations put in place of a secret. A sender may also
+# keep the authentication scheme.
+_MASK: Final = re.compile(f"(?:Bearer |Basic )?(?:{re.escape(REDACTED)}|REDACTED)")
 
 
 def redact_batch(batch: Batch, redactor: DisplayRedactor, unmasked: set[str]) -> Batch:
