@@ -17,6 +17,7 @@ import pytest
 import heliograph
 from heliograph import Error
 from heliograph.catalog import load_text
+from heliograph.catalog._redaction.bound_rules import RuleCache
 from heliograph.handlers import Console, JsonLines, LogLine, add_context
 
 pytestmark = [
@@ -153,6 +154,29 @@ def test_declared_container_is_redacted_like_an_undeclared_one(telemetry, read_o
     for text in "morning-3", "//***@db/control", "email=***", "Leeds":
         assert text in output
     assert SECRET not in output
+
+
+def test_declared_list_keeps_its_permissions(telemetry, read_output):
+    details = ("openid", "secrets:read", f"token:{SECRET}", "--password", "rye:bread")
+    with telemetry.span("mill.order", {"details": details}):
+        pass
+
+    output = read_output()
+    assert "secrets:read" in output
+    assert SECRET not in output
+    assert "bread" not in output
+
+
+def test_declared_bound_list_keeps_its_permissions():
+    catalog = load_text(
+        "{catalog: mill, version: 1.0.0, brief: A mill, fields: "
+        "{scopes: {type: 'string[]', brief: Permissions, context: local}}}"
+    )
+    scopes = ["openid", "secrets:read"]
+
+    masked = RuleCache([catalog]).current().masked({"scopes": scopes, "other": scopes})
+
+    assert masked == {"scopes": scopes, "other": ["openid", "secrets:***"]}
 
 
 def test_object_in_a_declared_field_is_redacted(telemetry, read_output):

@@ -46,6 +46,8 @@ _CODE: Final = lazy_pattern(
     rf"(?:\n[ |]*+{_EXCEPTION_CLASS})?"
     r"|^\[SQL: (?s:.*?)(?:\]$|\Z)"
 )
+# `secrets:read`, which the rules for text take for a name and its value.
+_PERMISSION: Final = lazy_pattern(r"[a-z_.-]++(?::[a-z_.*-]++){1,4}+")
 
 _MIN_NUMERIC_SECRET: Final = 100
 
@@ -77,6 +79,17 @@ def mask_keys(value: Any, names: frozenset[str]) -> Any:
     if len(value) == 2 and type(value[0]) is str and value[0] in names:
         return [value[0], REDACTED]
     return [mask_keys(item, names) for item in value]
+
+
+def restore_permissions(original: Plain, redacted: Plain) -> Plain:
+    """Undo the masking of a declared list's permissions, unless a previous item names them."""
+    if not (isinstance(original, list) and isinstance(redacted, list)):
+        return redacted
+    restored = [*redacted]
+    for index, item in enumerate(original):
+        if isinstance(item, str) and redacted[index] != REDACTED and _PERMISSION.fullmatch(item):
+            restored[index] = item
+    return restored
 
 
 def is_plain_word(text: str) -> bool:

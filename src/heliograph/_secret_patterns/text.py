@@ -91,6 +91,8 @@ _VALUES_IN_ERROR: Final = lazy_pattern(
 )
 # In the `repr` of a t-string, which separates each value from the name before it.
 _INTERPOLATIONS: Final = lazy_pattern(r"(interpolations=)\(Interpolation\(.*")
+# In the `repr` of a URL that `urllib` has parsed, which separates the login from the scheme.
+_NETLOC_LOGIN: Final = lazy_pattern(r"""(netloc=b?\\*+['"])[^\s:]{0,256}+:\S{1,1024}(?=@)""")
 # A statement up to `VALUES`, its columns, and its rows up to the end of the line. The last string
 # may be truncated, but the apostrophe of a word such as "can't" doesn't start one.
 _INSERT: Final = lazy_pattern(
@@ -225,7 +227,7 @@ def _redact_encoded_fields(text: str) -> str:
 
 
 def _redact_quoted_values(text: str, folded: str) -> str:
-    """Mask the values that statements, their errors and t-strings quote without their names."""
+    """Mask the values that statements, errors, t-strings and parsed URLs quote without names."""
     if "[" in text:
         text = substitute(_SQLALCHEMY_PARAMETERS, lambda match: f"{match[1]}{REDACTED}]", text)
         text = substitute(_LOGGED_PARAMETERS, _mask_after_prefix, text)
@@ -235,6 +237,8 @@ def _redact_quoted_values(text: str, folded: str) -> str:
         text = substitute(_INSERT, _redact_inserted_strings, text)
     if "=" in text and "=(Interpolation(" in text:
         text = substitute(_INTERPOLATIONS, _mask_after_prefix, text)
+    if "@" in text and "netloc=" in text:
+        text = substitute(_NETLOC_LOGIN, _mask_after_prefix, text)
     return text
 
 

@@ -205,6 +205,7 @@ TEXTS_WITH_SECRETS = [
     ("auth=('ada', 'x') n=1", "auth=*** n=1"),
     ("password=a,b;c'd(e) n=1", "password=*** n=1"),
     ("redis://ann:x@cache", "redis://***@cache"),
+    ("SplitResult(netloc='ann:x@cache', path='')", "SplitResult(netloc='***@cache', path='')"),
     ("PWD=a;UID=ada", "PWD=***;UID=ada"),
     ("{'password': 'truncat", "{'password': ***"),
     ("user[password]=x user%5Bpassword%5D=y", "user[password]=*** user%5Bpassword%5D=***"),
@@ -643,7 +644,7 @@ REPEATED_UNITS = r"""
     a a. aA - --a ? ?a &a= ?token= %3F %5B ?%5B :// ://a: ://: @ / /reset/ [ ( { \ eyJ cookie:
     token= token=[ token=a, token=a,b (' ('a',' ('a'," token=\" token=%( token=:
     reset reset%2F /a1 %3A --a',' password % ?% %25 ?a+ ` `token`= token=''' token=cookie:
-    a%5F '%5F token=***) sk- .sk-a ask- TokenError: a.TokenError
+    netloc=' netloc='a: a%5F '%5F token=***) sk- .sk-a ask- TokenError: a.TokenError
 """
 
 

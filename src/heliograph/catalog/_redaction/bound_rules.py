@@ -20,7 +20,7 @@ from typing import Any, Final
 from heliograph._core.declared_catalogs import bridges
 from heliograph._core.policy import Policy, record
 from heliograph._core.values import EMPTY, Error, Ok
-from heliograph._secret_patterns.scanner import SecretScanner, mask_keys
+from heliograph._secret_patterns.scanner import SecretScanner, mask_keys, restore_permissions
 from heliograph._secret_patterns.urls import HTTP_ROUTE, REDACTED, URL_ATTRIBUTES
 from heliograph.catalog._mapping.exported import sensitive_keys
 from heliograph.catalog._model import Document, FieldSpec
@@ -176,6 +176,8 @@ class BoundRules:
             return value
         simplified = self.redactor.values.simplify(value)
         redacted = self.redactor.message(simplified)
+        if is_declared:
+            redacted = restore_permissions(simplified, redacted)
         is_clean = redacted == simplified and self.redactor.values.is_safe_to_print(value)
         return value if is_clean else redacted
 

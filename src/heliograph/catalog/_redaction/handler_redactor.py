@@ -18,6 +18,7 @@ from typing import Any, Final
 from heliograph._core.policy import record
 from heliograph._core.spans import SPAN_CONTEXT
 from heliograph._plain import STRINGIFIED_TYPES, WIDE, Plain
+from heliograph._secret_patterns.scanner import restore_permissions
 from heliograph._secret_patterns.truncation import SCAN_MARGIN, redact_and_truncate
 from heliograph._secret_patterns.urls import REDACTED
 from heliograph._util.tracebacks import format_traceback
@@ -107,11 +108,13 @@ class HandlerRedactor:
                     redacted[key] = text
             elif type(value) not in _SCALAR_TYPES and type(value) is not StackSummary:
                 simplified = redactor.values.simplify(value, messages=messages)
-                masked = _map_strings(simplified, partial(mask_texts, sensitive=quoted))
+                unquoted = _map_strings(simplified, partial(mask_texts, sensitive=quoted))
                 if is_declared and issubclass(type(value), _TEXT_TYPES):
-                    masked = _map_strings(redactor.sensitive_values.value(masked), redact)
+                    masked = _map_strings(redactor.sensitive_values.value(unquoted), redact)
                 else:  # no catalog can vouch for a container's contents, an error or a `repr`
-                    masked = _map_strings(redactor.values.value(masked), redactor.message)
+                    masked = _map_strings(redactor.values.value(unquoted), redactor.message)
+                if is_declared:
+                    masked = restore_permissions(unquoted, masked)
                 if masked != simplified or type(value) is Template:
                     redacted[key] = masked
         observations.report()
