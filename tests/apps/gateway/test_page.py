@@ -698,3 +698,32 @@ async def test_largest_float_is_shown(tmp_path: Path) -> None:
         await gateway.wait_for_device("pump")
         [device] = (await gateway.page())["devices"]
     assert device["values"][0]["value"] == sys.float_info.max
+
+
+@pytest.mark.medium
+@pytest.mark.parametrize("is_busy", [False, True])
+@virtual_time
+async def test_crashed_gateway_is_listed_with_the_devices_that_it_polled(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_busy: bool
+) -> None:
+    """A busy gateway, as during a reload, updates its page before it has reassigned the devices."""
+    names = "g1@127.0.0.1", "g2@127.0.0.1"
+    poller = owner("pump", names)
+    [standby] = set(names) - {poller}
+    async with serve_device(tmp_path, SCHEMA) as (_, config):
+        configs = {standby: {**config, "page": "127.0.0.1:0"}, poller: config}
+        async with run_cluster(tmp_path, configs) as gateways:
+            # A request for the page would stop the virtual clock while it waits for the peer.
+            gateway = gateways[standby].gateway
+            await asyncio.sleep(10)
+            with monkeypatch.context() as patch:
+                if is_busy:
+                    patch.setattr(gateway._fleet, "rebalance", frozenset)
+                await gateways[poller].abort()
+                await asyncio.sleep(10)
+            gateways[standby].reload()
+            await gateways[standby].wait_for_device("pump")
+            rows = gateway._page_state.state()["gateways"]
+
+    [row] = [row for row in rows if row["name"] == poller]
+    assert (row["state"], row["took"]) == ("gone", ["pump"])

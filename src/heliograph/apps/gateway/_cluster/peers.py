@@ -168,6 +168,7 @@ class Peers:
         local_numbers: Returns a local device's current numbers, for other gateways' charts.
         local_traffic: Returns this gateway's traffic rows, for other gateways' pages.
         on_remote_traffic: Called with another gateway's name and its traffic rows.
+        on_down: Called with the name of a gateway that is gone, and the devices that it polled.
     """
 
     handshake_done: asyncio.Event
@@ -203,6 +204,7 @@ class Peers:
         self.on_remote_traffic: Callable[[str, list[dict[str, Any]]], object] = (
             lambda _name, _rows: None
         )
+        self.on_down: Callable[[str, frozenset[str]], object] = lambda _name, _devices: None
         self._partial_rows: dict[str, list[dict[str, Any]]] = {}
         """The traffic rows received so far from each gateway's multipart message."""
         self._polls: frozenset[str] = frozenset()
@@ -393,7 +395,7 @@ class Peers:
         self.living.discard(name)
         self.stopping.discard(name)
         self._delays.pop(name, None)
-        self.polled.pop(name, None)
+        self.on_down(name, self.polled.pop(name, frozenset()))
         self.remote_devices.pop(name, None)
         self._partial_polls.pop(name, None)
         self._partial_rows.pop(name, None)

@@ -57,7 +57,7 @@ class _Outage(NamedTuple):
     """Since when a gateway has been down, and which devices it used to poll."""
 
     since: float
-    devices: set[str]
+    devices: frozenset[str]
 
 
 class PageState:
@@ -116,6 +116,7 @@ class PageState:
             peers.local_numbers = self._sample_for_peer
             peers.local_traffic = lambda: to_rows(self._local_report())
             peers.on_remote_traffic = self._traffic.receive
+            peers.on_down = self._record_outage
 
     def start_collecting(self) -> None:
         """Start collecting chart history and request statistics, unless already started."""
@@ -325,11 +326,15 @@ class PageState:
 
     # -- Gateways ---------------------------------------------------------------------------------
 
+    def _record_outage(self, gateway: str, devices: frozenset[str]) -> None:
+        self._outages[gateway] = _Outage(time.time(), devices.intersection(self._config().devices))
+        self._update_fleet()
+
     def _update_fleet(self) -> None:
-        """Record which gateway polls which devices, and which gateways have gone down."""
+        """Record which gateway polls which devices, and remove the outages that have ended."""
         living = self._fleet.living
-        for gateway in self._devices_by_gateway.keys() - living:
-            self._outages[gateway] = _Outage(time.time(), self._devices_by_gateway[gateway])
+        if (peers := self._fleet.peers) is not None:
+            living &= peers.living | {self._gateway_name}  # the fleet lags until it has rebalanced
         self._devices_by_gateway = {gateway: set() for gateway in living}
         for name in self._config().devices:
             if (poller := self._fleet.poller_of(name)) in self._devices_by_gateway:
