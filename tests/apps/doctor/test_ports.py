@@ -12,6 +12,7 @@ import pytest
 from tests.apps.doctor.support import (
     diagnose,
     fake_gateway,
+    http_server,
 )
 from tests.support.ports import free_port
 
@@ -81,3 +82,23 @@ def test_gateway_of_another_file_on_the_health_port_is_named(tmp_path: Path) -> 
 
     assert finding.status == "absent"
     assert str(other_directory) in finding.text
+
+
+@pytest.mark.parametrize("body", [b"<h1>Welcome</h1>", b'{"ready": true, "devices": {}}'])
+def test_unrecognized_status_on_the_health_port_is_unchecked(tmp_path: Path, body: bytes) -> None:
+    with http_server(body) as address:
+        (finding,) = diagnose(tmp_path, "gateway", health=address)
+
+    assert (finding.subject, finding.checked) == (address, False)
+
+
+def test_unresponsive_server_on_the_health_port_is_unchecked(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        (finding,) = diagnose(tmp_path, "gateway", health=address, timeout=0.01)
+
+    assert (finding.subject, finding.checked) == (address, False)
+
+
+def test_gateway_that_is_not_running_is_not_reported(tmp_path: Path) -> None:
+    assert diagnose(tmp_path, "gateway", health=f"127.0.0.1:{free_port()}") == []

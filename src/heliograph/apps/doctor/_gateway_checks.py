@@ -54,6 +54,10 @@ def check_gateway(config: GatewayConfig, file: str, timeout_s: float) -> Iterato
         *check_ports(config, status),
     ]
     yield from _merge_failures(findings, list(_running_failures(status)))
+    if status.is_unreadable:
+        text = "not checked, because the server at this address returned no valid status"
+        fix = "if it is a gateway, it may be stuck or outdated, so restart it"
+        yield unchecked("gateway", str(config.health), text, fix)
 
 
 def _check_settings(config: GatewayConfig, file: str) -> Iterator[Finding]:

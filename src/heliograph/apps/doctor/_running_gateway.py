@@ -33,6 +33,7 @@ class GatewayStatus:
 
     Attributes:
         running: Whether a gateway responded.
+        is_unreadable: Whether something listens at the address, but returned no valid status.
         file: The path of the file that the gateway runs.
         runs_same_file: Whether that is the file under examination.
         listeners: The addresses that the gateway is configured to listen on, with their keys.
@@ -47,6 +48,7 @@ class GatewayStatus:
     """
 
     running: bool = False
+    is_unreadable: bool = False
     file: str | None = None
     runs_same_file: bool = False
     listeners: Sequence[str] = ()
@@ -65,14 +67,16 @@ def fetch_status(config: GatewayConfig, timeout_s: float) -> GatewayStatus:
     if config.health is None:
         return GatewayStatus()
     host, port = split_address(config.health)
+    is_connected = False
     try:
         with closing(HTTPConnection(reachable(host), port, timeout=timeout_s)) as client:
+            client.connect()
+            is_connected = True
             client.request("GET", "/readyz")
             body = client.getresponse().read(_MAX_STATUS_BYTES)
         return _parse_status(json.loads(body), config)
     except OSError, HTTPException, ValueError, TypeError, KeyError, AttributeError:
-        # Nothing is listening, or it is not a gateway. The check of the port shows which.
-        return GatewayStatus()
+        return GatewayStatus(is_unreadable=is_connected)
 
 
 def _parse_status(document: Mapping[str, Any], config: GatewayConfig) -> GatewayStatus:
