@@ -161,6 +161,8 @@ async def test_command_is_not_written_by_default(
         (["crash", "limit=70"], [70], []),
         (["crash", "limit=70", "limit=0", "takeover", "limit=80"], [70, 0, 80], []),
         (["crash", "dose=1", "limit=70"], [], [1, 70]),
+        (["crash", "limit=70", "dose=1"], [70], [1]),
+        (["crash", "limit=70", "dose=1", "limit=0"], [], [0, 1, 70]),
         (["limit=70", 1, "crash", "limit=80"], [70], [80]),
         (["disconnect", "limit=70", 1, "crash"], [], [70]),  # as before a crash has been detected
     ],
@@ -249,6 +251,27 @@ async def test_command_for_a_rule_with_a_mistake_is_reported(
 
     assert not device.written
     assert "timer" in events[0].metadata["reason"]
+
+
+@pytest.mark.medium
+@real_time
+@pytest.mark.parametrize(("home_assistant", "status"), [(False, "offline"), (True, "online")])
+async def test_stopped_gateway_is_offline_even_if_its_device_stays_online(
+    tmp_path: Path, broker: Broker, home_assistant: bool, status: str
+) -> None:
+    async with serve_device(tmp_path, SCHEMA) as (_, config):
+        config["mqtt"] = {"broker": broker.url, "home_assistant": home_assistant}
+        with Subscriber(broker) as subscriber:
+            async with run_gateway(tmp_path, config):
+                assert await asyncio.to_thread(subscriber.wait_for, STATUS_TOPIC) == "online"
+            [gateway_topic] = {topic for topic, *_ in subscriber.messages if "/gateways/" in topic}
+            await async_wait_until(
+                lambda: subscriber.payloads(gateway_topic) == ["online", "offline"]
+            )
+
+    with Subscriber(broker) as newcomer:
+        assert await asyncio.to_thread(newcomer.wait_for, gateway_topic) == "offline"
+        assert await asyncio.to_thread(newcomer.wait_for, STATUS_TOPIC) == status
 
 
 @pytest.mark.medium

@@ -54,4 +54,7 @@ class HeldCommands:
             return written_at.get(command.mapping, 0.0) < command.arrived_at - MIN_CLOCK_OFFSET_S
 
         # A command may depend on an earlier one, as in "set the amount, then start".
-        return list(takewhile(is_safe, recent))
+        safe = list(takewhile(is_safe, recent))
+        # A value must not be written without the later one that was meant to replace it.
+        unwritten = {command.mapping for command in recent[len(safe) :]}
+        return [] if any(command.mapping in unwritten for command in safe) else safe
