@@ -99,6 +99,22 @@ def test_request_shows_the_requests_that_it_has_caused(history, seed):
 
 
 @pytest.mark.medium
+@pytest.mark.parametrize("is_one_batch", [False, True])
+def test_request_that_is_instrumented_twice_counts_once(history, is_one_batch):
+    for number in (1, 2, 3):
+        *contents, inner = build_request(number)
+        outer = build_span(inner["parent"], f"caller{number}", kind="server")
+        if is_one_batch:
+            write(history, [*contents, inner, outer])
+        else:
+            write(history, [*contents, inner])
+            write(history, [outer])
+
+    assert count_requests(history) == (3, 0)
+    request = history.trace(f"{TRACE_ID}.request3")
+    assert (request["count"], request["log_count"]) == (4, 1)
+
+
 def test_unfinished_request_is_not_listed_or_counted(history):
     write(history, [*build_request(1), *build_request(2), *build_request(3)[:-1]])
     assert count_requests(history) == (2, 0)

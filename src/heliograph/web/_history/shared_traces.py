@@ -81,6 +81,9 @@ def split_trace(
     if _is_shared(connection, trace_id):
         for span in new_spans:
             spans += _take_spans(connection, f"{trace_id}.{span['id']}")
+            if span["kind"] in ENTRY_SPAN_KINDS:  # a stored request may turn out to be nested in it
+                for key in find_by_caller(connection, trace_id, span["id"]):
+                    spans += _take_spans(connection, key)
         return _assign_keys(connection, trace_id, spans)
     request_count = len(_find_request_ids(spans))
     if request_count == 1 and connection.execute(_SELECT_STORED_REQUEST, (trace_id,)).fetchone():
