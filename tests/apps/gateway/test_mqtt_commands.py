@@ -7,6 +7,7 @@ import asyncio
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,6 +15,7 @@ import heliograph
 from heliograph.apps.gateway._config.value_shapes import Hours
 from heliograph.apps.gateway._mqtt import publisher
 from heliograph.apps.gateway._mqtt.broker_connection import BrokerConnection, Message
+from heliograph.apps.gateway._mqtt.device_topics import DeviceTopics
 from heliograph.modboss.virtual import Refuse
 from heliograph.testing import capture
 from tests.scenarios.gateway_plant import Broker as FakeBroker
@@ -319,6 +321,19 @@ async def test_device_that_is_removed_after_a_crash_is_cleared_unless_it_has_mov
 
     assert subscriber.payloads("heliograph/pump/state")[-1] == ""
     assert "" not in subscriber.payloads("heliograph/moved/status")
+
+
+@virtual_time
+async def test_removed_device_is_not_cleared_if_the_broker_hides_its_states(tmp_path: Path) -> None:
+    """Another gateway may be publishing them."""
+    file = tmp_path / "gateway.topics"
+    file.write_text('{"heliograph/pump": 60, "heliograph/hidden": 60}')
+    connection = Mock(BrokerConnection, refused=["heliograph/hidden/state"])
+
+    await DeviceTopics(file).clear_removed(connection)
+
+    cleared = [call.args[0] for call in connection.publish.call_args_list]
+    assert cleared == ["heliograph/pump/state", STATUS_TOPIC]
 
 
 @pytest.mark.thorough

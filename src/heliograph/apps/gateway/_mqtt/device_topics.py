@@ -60,6 +60,8 @@ class DeviceTopics:
         self._quiet = set(removed)
         connection.subscribe(f"{topic}/state" for topic in sorted(removed))
         await asyncio.sleep(_QUIET_INTERVALS * max(self._stored[topic] for topic in removed))
+        # Without the subscription, another gateway's states would have gone unnoticed.
+        self._quiet -= {topic.removesuffix("/state") for topic in connection.refused}
         message_ids = [
             connection.publish(f"{topic}/{suffix}", "", retain=True)
             for topic in sorted(self._quiet - self._configured.keys())
