@@ -13,11 +13,14 @@ from tests.support.processes import REPOSITORY
 
 README = (REPOSITORY / "README.md").read_text(encoding="utf-8")
 NANOSECONDS_PER_UNIT = {"ns": 1, "µs": 1e3, "ms": 1e6, "s": 1e9}
-MAX_WORDS = 850
+MAX_WORDS = 700
+"""The limit for everything but the generated table."""
 
 
 def test_readme_is_within_the_word_limit() -> None:
-    assert len(README.split()) <= MAX_WORDS
+    written_text = re.sub(r"(?m)^\|.*", "", README)
+
+    assert len(written_text.split()) <= MAX_WORDS
 
 
 @pytest.mark.thorough
