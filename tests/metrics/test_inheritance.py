@@ -2,6 +2,8 @@
 """An aggregate continues the series of the one that it replaces, if their metrics are the same."""
 
 from dataclasses import replace
+from decimal import Decimal
+from functools import partial
 
 import pytest
 
@@ -59,26 +61,115 @@ def test_up_down_counter_continues_if_another_metric_of_its_event_is_removed(tel
     assert values(new) == {"stock": 9}
 
 
+def has_more_than(minimum, metadata):
+    return metadata["items"] > minimum
+
+
+class Threshold:
+    def __init__(self, minimum):
+        self.minimum = minimum
+
+    def __call__(self, metadata):
+        return has_more_than(self.minimum, metadata)
+
+
 @pytest.mark.parametrize(
-    ("create_filter", "expected"),
+    "create_filter",
     [
-        (lambda minimum: lambda metadata: metadata["items"] > 0, 2),
-        (lambda minimum: lambda metadata, measurements: metadata["items"] > 0, 2),
-        (lambda minimum: lambda metadata: metadata["items"] > minimum, 1),
-        (lambda minimum: lambda metadata, *, minimum=minimum: metadata["items"] > minimum, 1),
+        lambda minimum: lambda metadata: metadata["items"] > minimum,
+        lambda minimum: lambda metadata, measurements: metadata["items"] > minimum,
+        lambda minimum: lambda metadata, *, minimum=minimum: metadata["items"] > minimum,
+        lambda minimum: partial(has_more_than, minimum),
+        lambda minimum: Threshold(minimum).__call__,
+        Threshold,
     ],
-    ids=["one argument", "two arguments", "closure", "default"],
+    ids=["one argument", "two arguments", "default", "partial", "method", "object"],
 )
-def test_recreated_function_is_unchanged_unless_it_captures_a_value(
-    telemetry, create_filter, expected
-):
+def test_metric_continues_with_a_new_closure(telemetry, create_filter):
     with metrics.Aggregate([orders(keep=create_filter(0))], telemetry=telemetry) as old:
-        telemetry.execute("shop.sold", {}, {"items": 5})
-    definitions = [orders(keep=create_filter(1))]
+        telemetry.execute("shop.sold", {}, {"items": 1})
+    definitions = [orders(keep=create_filter(3), description="Large orders")]
     with metrics.Aggregate(definitions, telemetry=telemetry, continues=[old]) as new:
+        telemetry.execute("shop.sold", {}, {"items": 1})
         telemetry.execute("shop.sold", {}, {"items": 5})
 
-    assert values(new) == {"orders": expected}
+    assert values(new) == {"orders": 2}
+
+
+def test_series_of_another_tag_function_do_not_continue(telemetry):
+    with metrics.Aggregate([orders(tags=lambda tags: tags)], telemetry=telemetry) as old:
+        telemetry.execute("shop.sold", {}, {"email": "ann@example.com"})
+
+    assert metrics.Aggregate([orders(tags=lambda _: {})], continues=[old]).collect() == ()
+
+
+def test_metrics_that_no_longer_share_a_closure_use_their_own(telemetry):
+    def create_filter(minimum):
+        return lambda metadata, _measurements: has_more_than(minimum, metadata)
+
+    shared = create_filter(0)
+    old = metrics.Aggregate([orders("all", keep=shared), orders("large", keep=shared)])
+    definitions = [orders("all", keep=create_filter(0)), orders("large", keep=create_filter(3))]
+    with metrics.Aggregate(definitions, telemetry=telemetry, continues=[old]) as new:
+        telemetry.execute("shop.sold", {}, {"items": 1})
+
+    assert values(new) == {"all": 1}
+
+
+@pytest.mark.parametrize("kept", [0, 1, 2])
+@pytest.mark.parametrize("number", [int, Decimal], ids=["fast path", "slow path"])
+def test_metric_continues_if_others_with_its_event_and_tags_change(telemetry, kept, number):
+    def define(kind, name, key="items"):
+        return kind(name, event="shop.sold", measurement=key)
+
+    def create(definitions, *continues):
+        return metrics.Aggregate(
+            definitions, telemetry=telemetry, exemplar=lambda: (1, 2), continues=continues
+        )
+
+    def total(metric):
+        (point,) = metric.points
+        return point.sum if metric.instrument == "histogram" else point.value
+
+    kinds = [(metrics.sum, "a"), (metrics.histogram, "b"), (metrics.sum, "c")]
+    with create([define(*kind) for kind in kinds]) as old:
+        telemetry.execute("shop.sold", {"items": number(10)})
+    old.collect()
+    definitions = [define(*kind, "items" if kind is kinds[kept] else "price") for kind in kinds]
+    with create(definitions, old) as new:
+        telemetry.execute("shop.sold", {"items": number(1), "price": number(7)})
+
+    before, after = old.collect(looking=True), new.collect(looking=True)
+    assert list(map(total, before)) == [11 if index == kept else 10 for index in range(3)]
+    assert list(map(total, after)) == [11 if index == kept else 7 for index in range(3)]
+    assert [len(metric.points[0].exemplars) for metric in before] == [
+        index == kept for index in range(3)
+    ]
+    assert [metric.points[0].exemplars[0].value for metric in after] == [
+        1 if index == kept else 7 for index in range(3)
+    ]
+
+
+def test_overflow_and_deltas_are_collected_once_by_either_aggregate(telemetry):
+    definition = orders(tags=["country"], cardinality_limit=1)
+    with metrics.Aggregate([definition], telemetry=telemetry) as old:
+        new = metrics.Aggregate([definition], continues=[old])
+        for country in ("fi", "se"):
+            telemetry.execute("shop.sold", {}, {"country": country})
+
+    assert new.series == 2
+    assert len(old.collect("delta")[0].points) == 2
+    assert new.collect("delta") == ()
+
+
+def test_metric_that_is_added_later_does_not_lose_its_deltas_to_another(telemetry):
+    old = metrics.Aggregate([orders(), orders("later")])
+    new = metrics.Aggregate([orders()], telemetry=telemetry, continues=[old])
+    new.extend([orders("later")])
+    with new:
+        telemetry.execute("shop.sold")
+
+    assert [metric.points[0].value for metric in new.collect("delta")] == [1, 1]
 
 
 def test_directly_recorded_metric_continues_when_it_is_added():

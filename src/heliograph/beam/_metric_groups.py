@@ -102,7 +102,7 @@ class Groups:
     @property
     def collected_at(self) -> int:
         """The time of the latest delta collection, or 0 if no exporter collects deltas."""
-        return max((feed.table.since or 0 for feed in self._feeds), default=0)
+        return max((feed.table.state.since or 0 for feed in self._feeds), default=0)
 
     def _build_group(self, definition: Definition, event: str, route_index: int) -> Group:
         route = self._plan.routes[route_index]

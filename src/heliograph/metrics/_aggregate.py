@@ -222,11 +222,20 @@ class Aggregate:
         """Return the places of the metrics that continue in a replaced aggregate's tables."""
         if not self._previous_tables:
             return {}
-        candidates = [table for tables in self._previous_tables for table in tables]
-        locations = dict(find_inherited(candidates, definitions))
-        for table, aggregator in locations.values():
-            table.skip = self._skip
-            self._inherited.add(aggregator.definition)
+        # Two continuations of one table would reset each other's deltas.
+        continued = {table.state for table in self._tables}
+        candidates = [
+            table
+            for tables in self._previous_tables
+            for table in tables
+            if table.state not in continued
+        ]
+        locations = {}
+        for previous, unchanged in find_inherited(candidates, definitions):
+            table = previous.continue_with(unchanged, self._skip)
+            for aggregator in table.aggregators:
+                locations[aggregator.definition] = table, aggregator
+        self._inherited.update(locations)
         return locations
 
     def _create_handler(self, event: str, tables: Sequence[Table]) -> Handler:
@@ -259,7 +268,7 @@ class Aggregate:
     def _create_tables(self, definitions: Sequence[Definition]) -> tuple[Table, ...]:
         groups: dict[object, list[Definition]] = {}
         for definition in definitions:
-            groups.setdefault(self._table_key(definition), []).append(definition)
+            groups.setdefault(signature_of(definition), []).append(definition)
         locks = _create_locks([group[0].events for group in groups.values()])
         return tuple(
             Table(
@@ -273,13 +282,6 @@ class Aggregate:
             )
             for group in groups.values()
         )
-
-    def _table_key(self, definition: Definition) -> object:
-        # A replacement restarts a table if any of its metrics has changed. An up-down counter would
-        # stay wrong after that, unless its value is in a shared directory.
-        if self.workers is None and definition.instrument == "sum" and not definition.monotonic:
-            return definition
-        return signature_of(definition)
 
     def __repr__(self) -> str:
         state = "attached" if self._attached else "detached"
@@ -624,7 +626,7 @@ class Aggregate:
         metrics: dict[Aggregator, MetricPoints] = {}
         for table in self._tables:
             # Most tables stay empty. With deltas, even those have to start their next interval.
-            if not (preferred or table.rows or table.overflow or table.past):
+            if not (preferred or table.rows or table.state.overflow or table.state.past):
                 continue
             definitions = [aggregator.definition for aggregator in table.aggregators]
             temporalities: list[Temporality] = [
@@ -768,7 +770,7 @@ class Aggregate:
     @property
     def series(self) -> int:
         """The number of series, which determines memory use."""
-        return sum(len(table.rows) + (table.overflow is not None) for table in self._tables)
+        return sum(len(table.rows) + (table.state.overflow is not None) for table in self._tables)
 
     @property
     def skipped(self) -> Mapping[tuple[str, str], int]:

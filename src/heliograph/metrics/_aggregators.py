@@ -19,6 +19,7 @@ from __future__ import annotations
 from array import array
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import copy
 from fractions import Fraction
 from functools import cached_property
 from math import inf, isfinite, nan
@@ -202,6 +203,13 @@ class Aggregator:
         # A float below this limit stays finite after conversion to the metric's unit.
         self.limit: float = inf if factor <= 1 else float_info.max / float(factor)
 
+    def redefine(self, definition: Definition) -> Aggregator:
+        """Return a copy with the same offsets, for a definition that has the same numbers."""
+        aggregator = copy(self)
+        aggregator.definition = definition
+        aggregator.measurement = definition.measurement
+        return aggregator
+
     # -- Measurements -----------------------------------------------------------------------------
 
     def read(self, measurements: Mapping[str, Any], metadata: Mapping[str, Any]) -> Number:
@@ -340,9 +348,10 @@ class Aggregator:
 
     def observed(self, row: Row) -> Iterable[Observation]:
         observed = row.observed
-        if observed is None or (value := observed[0][self.place]) is None:
+        if observed is None or self.place >= len(observed[0]):  # a continuation has dropped it
             return ()
-        return [(value, *observed[1:])]
+        value = observed[0][self.place]
+        return () if value is None else [(value, *observed[1:])]
 
     def exemplars(
         self, row: Row, remaining: Callable[[Any], Mapping[str, TagValue]]

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds the tables of a replaced aggregate in which its successor can go on recording.
+"""Finds the series of a replaced aggregate in which its successor can go on recording.
 
-Both aggregates then use the same table. Its totals therefore never restart, and an event that is
+Both aggregates then use the same rows. Their totals therefore never restart, and an event that is
 still on its way to the replaced aggregate's handlers is counted however long it takes.
 """
 
@@ -9,46 +9,52 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
-from types import FunctionType
+from functools import partial
+from types import FunctionType, MethodType
 
 from heliograph.metrics._aggregators import Aggregator
 from heliograph.metrics._definition_checks import unwrap_adapter
 from heliograph.metrics._definitions import Definition, values_of
-from heliograph.metrics._series.in_flight import InFlightSpans
-from heliograph.metrics._series.series_table import Table
+from heliograph.metrics._series.series_table import Table, signature_of
 
 
 def find_inherited(
     tables: Iterable[Table], definitions: Sequence[Definition]
-) -> Iterator[tuple[Definition, tuple[Table, Aggregator]]]:
-    """Yield the place of each definition whose table only has metrics that are unchanged."""
+) -> Iterator[tuple[Table, dict[Aggregator, Definition]]]:
+    """Yield the tables that have unchanged metrics, each with the new definitions of those."""
     unplaced = {(definition.scope, definition.name): definition for definition in definitions}
     for table in tables:
-        keys = [(old.definition.scope, old.definition.name) for old in table.aggregators]
-        pairs = list(zip(keys, table.aggregators, strict=True))
-        if all(key in unplaced and _can_continue(old, unplaced[key]) for key, old in pairs):
-            for key, aggregator in pairs:
-                yield unplaced.pop(key), (table, aggregator)
+        unchanged: dict[Aggregator, Definition] = {}
+        for aggregator in table.aggregators:
+            key = aggregator.definition.scope, aggregator.definition.name
+            if key in unplaced and can_continue(aggregator, unplaced[key]):
+                # Metrics that no longer share their functions can't share rows either.
+                first = next(iter(unchanged.values()), unplaced[key])
+                if signature_of(first) == signature_of(unplaced[key]):
+                    unchanged[aggregator] = unplaced.pop(key)
+        if unchanged:
+            yield table, unchanged
 
 
-def _can_continue(aggregator: Aggregator, definition: Definition) -> bool:
+def can_continue(aggregator: Aggregator, definition: Definition) -> bool:
+    """Return whether a definition has the same series as a replaced aggregate's metric."""
     if aggregator.forwards_values:  # to the replaced bridge
         return False
     return _comparable(aggregator.definition) == _comparable(definition)
 
 
 def _comparable(definition: Definition) -> object:
-    if isinstance(definition.measurement, InFlightSpans):  # each copy has its own functions
-        definition = replace(definition, measurement=None, tag_values=None, predicate=None)
-    values = list(map(_comparable_value, values_of(definition)))
+    values = list(map(_comparable_value, values_of(replace(definition, description=""))))
     return values, repr(definition.keep)  # True and 1 select different events
 
 
 def _comparable_value(value: object) -> object:
-    """Return a value that is equal for the copies of a function that a setup creates each time."""
-    function = unwrap_adapter(value)
-    if not isinstance(function, FunctionType):
+    """Identify a function by its code, because a setup may create a new closure each time."""
+    if not callable(value):
         return value
-    if function.__closure__ or function.__defaults__ or function.__kwdefaults__:
-        return value  # it may behave differently, even if it has the same code
-    return id(function.__code__), id(function.__globals__)
+    function = unwrap_adapter(value)
+    if isinstance(function, partial):
+        function = function.func
+    if isinstance(function, MethodType):
+        function = function.__func__
+    return function.__code__ if isinstance(function, FunctionType) else type(function)

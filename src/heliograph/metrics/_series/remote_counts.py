@@ -55,7 +55,7 @@ class Feed:
             self._count = count
             self._start = start
             self.given.clear()
-            if self.table.since is None:
+            if self.table.state.since is None:
                 if not self.is_present:
                     (points,) = self.table.collect([False], spans.now()[1])
                     self.ended.extend([points] if points else [])

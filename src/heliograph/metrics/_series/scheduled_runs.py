@@ -30,7 +30,7 @@ _latest_runs: Final[dict[tuple[str, ...], _Run]] = {}
 
 @dataclass(frozen=True, slots=True, repr=False, eq=False)
 class _RunTime(FrozenRecord):
-    """A gauge's measurement function. It compares by value, so that a new bridge continues it."""
+    """A gauge's measurement function."""
 
     span: str
     keys: tuple[str, ...]

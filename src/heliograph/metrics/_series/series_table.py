@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from copy import copy
 from functools import cached_property
 from itertools import compress
 from math import isnan, nan
@@ -47,6 +48,7 @@ from heliograph.metrics._series.in_flight import InFlightSpans, count_in_flight
 from heliograph.metrics._series.known_rows import KnownRows
 from heliograph.metrics._series.past_totals import AccumulatedDeltas, are_totals_shown
 from heliograph.metrics._series.redaction import NO_REDACTION, MetricRedaction, find_url_fields
+from heliograph.metrics._series.table_state import TableState
 from heliograph.metrics._series.update_statements import sampler, updater
 from heliograph.metrics._tag_values import (
     InvalidTagError,
@@ -127,7 +129,7 @@ class Table:
                 self.aggregators.append(ForwardedLastValue(metric, position, readings))
             else:
                 self.aggregators.append(create_aggregator(metric, position))
-        self._in_row_order = assign_offsets(self.aggregators)
+        self.state: TableState = TableState(assign_offsets(self.aggregators))
         self.exemplar: Callable[..., tuple[int, int] | None] | None
         self.exemplar = (
             None if all(aggregator.forwards_values for aggregator in self.aggregators) else exemplar
@@ -149,24 +151,40 @@ class Table:
         self.known: KnownRows = KnownRows(self.rows)
         self._keys: dict[int, dict[Any, set[tuple[Any, ...]]]] = {}
         """An index for removing series: tag position -> tag value -> row keys."""
-        self.overflow: Row | None = None
-        self._has_overflowed: bool = False
-        self._has_warned_of_overflow: bool = False
-        self._measured: set[Aggregator] = set()
-        """The metrics that are known to have had a value, which may have been discarded since."""
-        self.since: int | None = None
-        """The time of the last delta collection."""
-        self.past: AccumulatedDeltas | None = None
+        self._measured: set[int] = set()
+        """The places of the metrics that have had a value, which may have been discarded since."""
         self.on_unshared_row: Callable[[], None] | None = None
         """Called for each new row, unless the table is shared with other workers."""
         self.ignored_bound_field: str | None = None
         """A tag that an event lacked while a field of that name was bound."""
-        self._owners: dict[tuple[Any, ...], dict[Aggregator, GaugeOwner | None]] = {}
-        """Who has set the gauges of some rows. These aren't `known`, so every update is noticed."""
+        self._owners: dict[tuple[Any, ...], dict[int, GaugeOwner | None]] = {}
+        """Who has set the gauges of some rows, by place. These rows aren't `known`, so every update
+        is noticed."""
         instruments = {metric.instrument for metric in definitions}
         self._has_gauges = bool(definition.events) and "last_value" in instruments
         if self._has_gauges:
             gauge_tables.add(self)
+
+    def continue_with(
+        self, definitions: Mapping[Aggregator, Definition], skip: Callable[[str, str], None]
+    ) -> Table:
+        """Return a table that records new definitions of some of these metrics in the same rows.
+
+        The definitions must have the same signature. The other metrics keep their places in each
+        row, where only this table updates and reports them.
+        """
+        table = copy(self)
+        for compiled in ("updates", "sample"):
+            vars(table).pop(compiled, None)
+        table.skip = skip
+        table.aggregators = [old.redefine(new) for old, new in definitions.items()]
+        if isinstance(self.definition.measurement, InFlightSpans):  # it knows the open spans
+            table.aggregators[0].measurement = self.definition.measurement
+        else:
+            table.definition = table.aggregators[0].definition
+        if self._has_gauges:
+            gauge_tables.add(table)
+        return table
 
     # -- Rows; the caller holds the lock ----------------------------------------------------------
 
@@ -194,7 +212,7 @@ class Table:
             return
         with self.known.withdraw([key]):
             owners = self._owners.setdefault(key, {})
-            owners.update(dict.fromkeys(aggregators, owner))
+            owners.update({aggregator.place: owner for aggregator in aggregators})
             if not any(owners.values()):
                 del self._owners[key]
 
@@ -206,7 +224,7 @@ class Table:
         overflow = self.mirror.adopt(self._create_blank_row, self._build_row_key, self.rows)
         if len(self.rows) > before:
             self._keys.clear()
-        self.overflow = self.overflow or overflow
+        self.state.overflow = self.state.overflow or overflow
 
     def _build_row_key(self, attributes: Mapping[str, TagValue]) -> tuple[Any, ...] | None:
         """Return the row key for these attributes, or None if they don't match the table's tags."""
@@ -250,11 +268,12 @@ class Table:
         return row
 
     def get_overflow_row(self) -> Row:
-        self._has_overflowed = True
-        if self.overflow is None:
+        state = self.state
+        state.has_overflowed = True
+        if state.overflow is None:
             row = self._create_row({OVERFLOW: True})
-            self.overflow = self.overflow or row  # type: ignore[redundant-expr]  # as in `_insert`
-        return self.overflow
+            state.overflow = state.overflow or row  # type: ignore[redundant-expr]  # as in `_insert`
+        return state.overflow
 
     def _create_row(self, attributes: Mapping[str, TagValue]) -> Row:
         row = self._create_blank_row(attributes)
@@ -265,13 +284,10 @@ class Table:
         return row
 
     def _create_blank_row(self, attributes: Mapping[str, TagValue]) -> Row:
-        numbers = self._blank_numbers()
+        numbers = self.state.blank_numbers()
         if self.mirror is not None:  # storing a float in a cell is faster than storing an int
             numbers = [float(number) if number.__class__ is int else number for number in numbers]
         return Row(attributes, spans.now()[1], numbers)
-
-    def _blank_numbers(self) -> list[Any]:
-        return [number for aggregator in self._in_row_order for number in aggregator.blank()]
 
     @cached_property
     def updates(self) -> Sequence[Update]:
@@ -354,10 +370,12 @@ class Table:
                 self._add_rows([series for series in stored if required <= series.items()])
                 if any(OVERFLOW in series for series in stored):
                     self._adopt_rows()
-                    self.overflow = self.overflow or self._create_row({OVERFLOW: True})
+                    self.state.overflow = self.state.overflow or self._create_row({OVERFLOW: True})
             keys = self._select_keys(tags, values)
             tombstone = [nan, spans.wall_clock()]
-            forward_end = self._end_gauges(aggregator, keys, tombstone, overflow=self.overflow)
+            forward_end = self._end_gauges(
+                aggregator, keys, tombstone, overflow=self.state.overflow
+            )
         self._forward_end(aggregator, forward_end)
 
     def watch(self, event: str) -> None:
@@ -373,7 +391,7 @@ class Table:
                 continue
             with self.lock:
                 owned = self._owners.copy().items()
-                keys = {key for key, owners in owned if owners.get(aggregator) is owner}
+                keys = {key for key, owners in owned if owners.get(aggregator.place) is owner}
                 # The value's timestamp stays, so that another worker's later value still counts.
                 forward_end = self._end_gauges(aggregator, keys, tombstone=[nan])
             self._forward_end(aggregator, forward_end)
@@ -413,8 +431,8 @@ class Table:
         is_in_flight = isinstance(aggregator.measurement, InFlightSpans)
         final_rows = []
         with self.lock:
-            if self.past is not None:
-                self.past.remove(tags, values)
+            if self.state.past is not None:
+                self.state.past.remove(tags, values)
             keys = self._select_keys(tags, values)
             with self.known.withdraw(keys):
                 for key in keys:
@@ -423,7 +441,7 @@ class Table:
                         continue  # the end of an open span would make a new series negative
                     final_rows.append(row.copy())
                     self._end_series(key, aggregator)
-            since = self.since if aggregator.definition.monotonic else None
+            since = self.state.since if aggregator.definition.monotonic else None
             return self._build_points(aggregator, final_rows, since, spans.now()[1])
 
     def _read_selection(
@@ -495,8 +513,8 @@ class Table:
         self._forward_end(aggregator, forward_end)
 
     def _end_overflow(self, aggregator: Aggregator) -> None:
-        if self.overflow is not None:
-            self._reset(self.overflow, aggregator)
+        if self.state.overflow is not None:
+            self._reset(self.state.overflow, aggregator)
 
     def _end_series(self, key: tuple[Any, ...], aggregator: Aggregator) -> None:
         row = self.rows[key]
@@ -648,15 +666,15 @@ class Table:
         Readers call this, because a thread that records a value holds the lock, and a log handler
         may be waiting for that lock in order to record a metric.
         """
-        if self._has_warned_of_overflow:
+        if self.state.has_warned_of_overflow:
             return
         with self.lock:
-            rows = self._all_rows() if self._has_overflowed else []
-            if not rows and self.past is not None:
-                rows = self.past.overflowed_rows()
+            rows = self._all_rows() if self.state.has_overflowed else []
+            if not rows and self.state.past is not None:
+                rows = self.state.past.overflowed_rows()
             if not rows:
                 return
-            self._has_warned_of_overflow = True
+            self.state.has_warned_of_overflow = True
         _log.warning(
             "Too many series in %s: further ones are merged into one with %s=true and lose their "
             "labels. %s",
@@ -669,7 +687,7 @@ class Table:
         """Return whether a metric has ever had a value. This adds no work to recording one."""
         with self.lock:
             self._note_measured(aggregator, self._all_rows())
-            return aggregator in self._measured
+            return aggregator.place in self._measured
 
     def _note_measured(self, aggregator: Aggregator, rows: Iterable[Row]) -> None:
         # A shared sum is stored as zero as soon as another metric of its row has a value.
@@ -677,7 +695,7 @@ class Table:
         is_shared_sum = self.mirror is not None and is_total
         has_value = any if is_shared_sum else aggregator.has_observations
         if any(aggregator.external or has_value(row.numbers[aggregator.own]) for row in rows):
-            self._measured.add(aggregator)
+            self._measured.add(aggregator.place)
 
     def numbers(self, aggregator: Aggregator) -> list[NumberRead]:
         """Return the attributes, value and exemplar of each series of a counter, sum or gauge."""
@@ -720,16 +738,16 @@ class Table:
         since = None
         if any(deltas):
             with self.lock, self.known.withdraw():
-                since = self.since
-                self.since = time
+                since = self.state.since
+                self.state.since = time
                 collected = [*compress(self.aggregators, deltas)]
                 rows = self._take_rows(collected)
                 if are_totals_shown():
-                    self.past = self.past or AccumulatedDeltas(
-                        self.aggregators, self.limit, self._blank_numbers
+                    self.state.past = self.state.past or AccumulatedDeltas(
+                        self.aggregators, self.limit, self.state.blank_numbers
                     )
-                    self.past.add(rows, collected)
-        elif (past := self.past) is not None:
+                    self.state.past.add(rows, collected)
+        elif (past := self.state.past) is not None:
             with self.lock:  # otherwise, a concurrent delta collection would be counted twice
                 rows = past.totals(self._snapshot_rows(self._all_rows(), latest, looking=looking))
         else:
@@ -794,14 +812,14 @@ class Table:
             self.rows.clear()
             self._owners.clear()
             self._keys.clear()
-            self.overflow = self.since = self.past = None
+            self.state.overflow = self.state.since = self.state.past = None
             if isinstance(self.definition.measurement, InFlightSpans):
                 self.definition.measurement.clear()
 
     def _all_rows(self) -> list[Row]:
         with self.lock:
             rows = [*self.rows.values()]
-            return rows if self.overflow is None else [*rows, self.overflow]
+            return rows if self.state.overflow is None else [*rows, self.state.overflow]
 
     def _snapshot_rows(self, rows: Sequence[Row], time: int, *, looking: bool) -> list[Row]:
         """Return snapshots of rows, releasing the lock between chunks.
@@ -842,9 +860,9 @@ class Table:
                 self.rows.pop(key, None)
                 self._owners.pop(key, None)
             self._keys.clear()
-            if (overflow := self.overflow) is not None:
+            if (overflow := self.state.overflow) is not None:
                 rows.append(overflow)
-                self.overflow = None
+                self.state.overflow = None
         for aggregator in delta_aggregators:
             self._note_measured(aggregator, rows)
         return rows

@@ -29,7 +29,7 @@ def updater(aggregator: Aggregator, *, shared: bool) -> Update:
 def sampler(aggregators: Sequence[Aggregator], show: Callable[..., None] | None) -> Sample:
     """Compile a function that offers an observation as an exemplar; see `exemplar_lines`."""
     names = Names()
-    values = [f"values[{aggregator.place}]" for aggregator in aggregators]
+    values = [f"values[{index}]" for index in range(len(aggregators))]
     lines = exemplar_lines(aggregators, show, values, "key", names)
     return build_function(function_text("sample", "row, values, span, key", lines), names)
 
@@ -75,7 +75,9 @@ def exemplar_lines(
         hoist: As for `update_statements`.
     """
     now = f"{names('clock', spans.wall_clock)}()"
-    all_values = tuple_expression(values)
+    # A continued table has gaps at the places of the metrics that it has dropped.
+    by_place = dict(zip([aggregator.place for aggregator in aggregators], values, strict=True))
+    all_values = tuple_expression(by_place.get(place, "None") for place in range(max(by_place) + 1))
     if show is not None:
         return [
             f"if {now} >= row.next_exemplar_time: {names('show', show)}(row, span, {all_values})"
