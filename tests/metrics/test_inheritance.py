@@ -10,6 +10,7 @@ import pytest
 from heliograph import metrics
 from heliograph.catalog import Catalog, load_text
 from heliograph.metrics._series.values_without_events import VALUE, scalars
+from tests.metrics.support import FakeWorker
 
 CATALOG = """
 catalog: mill
@@ -213,3 +214,69 @@ def test_readings_go_to_the_new_sink(telemetry):
         telemetry.execute("tank.read", {"mm": 7})
 
     assert readings == [("new", 7)]
+
+
+STOCK = metrics.sum("stock", event="shop.sold", measurement="change", monotonic=False)
+PRICE = metrics.gauge("price", event="shop.sold", measurement="price")
+
+
+@pytest.mark.parametrize("workers", ["last", "sum"])
+def test_current_values_move_to_the_successors_slot(tmp_path, workers):
+    definitions = STOCK, replace(PRICE, workers=workers), orders()
+    old, new = FakeWorker(tmp_path, *definitions), FakeWorker(tmp_path, *definitions)
+    old.telemetry.execute("shop.sold", {"change": 10, "price": 3})
+    new.telemetry.execute("shop.sold", {"change": -1})
+
+    new.aggregate.take_over(old.aggregate)
+
+    assert new.read() == {("stock",): 9, ("price",): 3, ("orders",): 2}
+    old.kill()
+    assert new.read() == {("stock",): 9, ("price",): 3, ("orders",): 2}
+
+
+def test_gauge_that_has_ended_in_the_successor_is_not_taken_over(tmp_path):
+    price = metrics.gauge("price", event="shop.sold", tags=["item"], ended_by="shop.delisted")
+    old, new = FakeWorker(tmp_path, price), FakeWorker(tmp_path, price)
+    old.telemetry.execute("shop.sold", {"price": 3}, {"item": "rye"})
+    new.telemetry.execute("shop.delisted", {}, {"item": "rye"})
+
+    new.aggregate.take_over(old.aggregate)
+
+    assert new.read() == {}
+
+
+def test_take_over_copies_unshared_values_and_keeps_newer_gauges(telemetry):
+    price = metrics.gauge("price", event="shop.sold", tags=["item"], cardinality_limit=2)
+    with metrics.Aggregate([price, STOCK], telemetry=telemetry) as old:
+        for item in ("rye", "oats", "corn"):
+            telemetry.execute("shop.sold", {"price": 3, "change": 1}, {"item": item})
+    before = old.collect(now=2**62)
+    with metrics.Aggregate([price, replace(STOCK, unit="kg")], telemetry=telemetry) as new:
+        telemetry.execute("shop.sold", {"price": 4}, {"item": "rye"})
+
+    new.take_over(old)
+
+    (metric,) = new.collect()
+    assert [(*point.attributes.values(), point.value) for point in metric.points] == [
+        ("rye", 4),
+        ("oats", 3),
+        (True, 3),
+    ]
+    assert old.collect(now=2**62) == before
+
+
+def test_take_over_skips_what_is_inherited_observed_or_in_flight(telemetry):
+    direct = replace(STOCK, name="direct", events=(), measurement=VALUE, tagging=scalars)
+    grinding = metrics.from_catalog(Catalog([load_text(CATALOG)]))
+    old = metrics.Aggregate([STOCK], telemetry=telemetry)
+    new = metrics.Aggregate([STOCK], continues=[old])
+    new.extend(grinding)
+    new.recorder(direct, is_observed=True)
+    old.extend(grinding)
+    old.recorder(direct, is_observed=True)(5)
+    with old, telemetry.span("mill.grind"):
+        telemetry.execute("shop.sold", {"change": 10})
+        new.take_over(old)
+
+    assert values(new)["stock"] == 10
+    assert values(new).keys().isdisjoint({"direct", "mill.grinding"})

@@ -200,6 +200,18 @@ def test_healthy_workers_value_stays_until_it_fails_too(tmp_path, workers):
     assert first.read() == {}
 
 
+def test_shared_gauge_ends_after_its_aggregate_was_replaced(tmp_path):
+    old, new = FakeWorker(tmp_path, WAITING), FakeWorker(tmp_path, WAITING)
+    queue = Queue(old.telemetry)
+    queue.succeed()
+    new.aggregate.take_over(old.aggregate)
+    old.aggregate.clear()
+    old.kill()
+    assert new.read() == {("waiting", "a"): 9}
+    queue.fail()
+    assert new.read() == {}
+
+
 def test_value_of_an_exited_worker_does_not_return(tmp_path):
     exited, worker = FakeWorker(tmp_path, WAITING), FakeWorker(tmp_path, WAITING)
     Queue(exited.telemetry).succeed()

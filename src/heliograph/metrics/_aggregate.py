@@ -43,7 +43,8 @@ from heliograph.metrics._series.event_functions import source_of, supports_fast_
 from heliograph.metrics._series.event_handlers import chain, create_handler
 from heliograph.metrics._series.event_shortcuts import ShortcutFactory
 from heliograph.metrics._series.forwarded_values import Record, SinkFactory
-from heliograph.metrics._series.inheritance import find_inherited
+from heliograph.metrics._series.in_flight import InFlightSpans
+from heliograph.metrics._series.inheritance import can_continue, find_inherited
 from heliograph.metrics._series.remote_counts import Feed, with_exemplars
 from heliograph.metrics._series.series_table import NumberRead, Table, signature_of
 from heliograph.metrics._series.values_without_events import Record as Recorder
@@ -237,6 +238,38 @@ class Aggregate:
                 locations[aggregator.definition] = table, aggregator
         self._inherited.update(locations)
         return locations
+
+    def take_over(self, previous: Aggregate) -> None:
+        """Continue the gauges and up-down counters whose series this aggregate hasn't inherited.
+
+        Unlike totals, they would stay wrong after a restart. Call this once no more events reach
+        `previous`.
+
+        :meta private:
+        """
+        successors = {(new.scope, new.name): new for new in self._locations.copy()}
+        # Otherwise, two slots of the shared directory would have the value.
+        is_moved = self.workers is not None and previous.workers is not None
+        for old, (old_table, old_aggregator) in previous._locations.copy().items():
+            new = successors.get((old.scope, old.name))
+            if new is None or new in self._inherited or not previous._has_current_values(old):
+                continue
+            if can_continue(old_aggregator, new) and (
+                values := old_table.hand_over(old_aggregator, is_moved=is_moved)
+            ):
+                table, aggregator = self._locations[new]
+                table.take_over(aggregator, values)
+
+    def _has_current_values(self, definition: Definition) -> bool:
+        """Return whether a metric is a gauge or an up-down counter that no source restores."""
+        return (
+            instrument_of(definition) in {"gauge", "updowncounter"}
+            and (definition.scope.name, definition.name) in self._counted_from_zero
+            and self._feeds.get(definition) is None
+            # The successor doesn't know these spans, so it would never subtract them.
+            and not isinstance(definition.measurement, InFlightSpans)
+            and definition.scope.name != _SELF_MONITORING_SCOPE
+        )
 
     def _create_handler(self, event: str, tables: Sequence[Table]) -> Handler:
         """Create an event's handler, with a function for each lock, since some may be inherited."""

@@ -244,6 +244,30 @@ def test_series_restart_if_a_new_catalog_makes_their_tag_sensitive(
 
 
 @pytest.mark.medium
+@pytest.mark.parametrize(
+    ("old", "new", "expected"),
+    [
+        ({"multiprocess_dir": "a"}, {"multiprocess_dir": "a"}, 49),
+        ({}, {"multiprocess_dir": "a"}, 49),
+        ({"multiprocess_dir": "a"}, {}, 49),
+        ({}, {"temporality": "delta"}, 49),
+        ({}, {"service_name": "other"}, -1),
+    ],
+)
+def test_up_down_counter_continues_unless_it_is_another_services(
+    start, telemetry, monkeypatch, tmp_path, old, new, expected
+):
+    monkeypatch.chdir(tmp_path)
+    start("a", **old)
+    telemetry.execute("mill.stored", {"change": 50})
+    bridge = start("b", **new)
+    telemetry.execute("mill.stored", {"change": -1})
+
+    (stock,) = [metric for metric in bridge.aggregate.collect() if metric.name == "mill.stock"]
+    assert stock.points[0].value == expected
+
+
+@pytest.mark.medium
 def test_replaced_aggregates_are_freed(backend, grind, telemetry, caplog):
     caplog.set_level("ERROR", "heliograph.otel")  # a captured warning refers to its bridge
 

@@ -15,7 +15,7 @@ from functools import cached_property
 from itertools import compress
 from math import isnan, nan
 from types import MappingProxyType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from heliograph._core import spans
 from heliograph._core.context import bound
@@ -72,6 +72,16 @@ _log: Final = logging.getLogger("heliograph.metrics")
 _NO_ATTRIBUTES: Final[Mapping[str, TagValue]] = MappingProxyType({})
 _ERROR_TAG: Final = Tag(ERROR_TYPE, ERROR_TYPE, "string")
 _SNAPSHOT_CHUNK_ROWS: Final = 64  # rows to copy before releasing the lock for emitting threads
+
+
+class CurrentValue(NamedTuple):
+    """One series of a gauge or an up-down counter, on its way to another table."""
+
+    key: tuple[Any, ...] | None  # None for the overflow series
+    attributes: Mapping[str, TagValue]
+    value: Number
+    time: float  # when a shared gauge was set, or else 0
+    owner: GaugeOwner | None
 
 
 def signature_of(definition: Definition) -> object:
@@ -203,11 +213,12 @@ class Table:
             row = self._insert(key, self._create_row(self.attributes(key)))
         self.known.add(key, row)
         if self._has_gauges:
-            self._note_owner(key, self.aggregators)
+            self._note_owner(key, self.aggregators, current_owner())
         return row
 
-    def _note_owner(self, key: tuple[Any, ...], aggregators: Iterable[Aggregator]) -> None:
-        owner = current_owner()
+    def _note_owner(
+        self, key: tuple[Any, ...], aggregators: Iterable[Aggregator], owner: GaugeOwner | None
+    ) -> None:
         if key not in self.rows or (owner is None and key not in self._owners):
             return
         with self.known.withdraw([key]):
@@ -215,6 +226,9 @@ class Table:
             owners.update({aggregator.place: owner for aggregator in aggregators})
             if not any(owners.values()):
                 del self._owners[key]
+
+    def _get_owner(self, key: tuple[Any, ...], aggregator: Aggregator) -> GaugeOwner | None:
+        return self._owners.get(key, {}).get(aggregator.place)
 
     def _adopt_rows(self) -> None:
         """Adopt the rows of the previous worker in this slot."""
@@ -352,6 +366,36 @@ class Table:
             cells = self.place(key, tags).cells
             if not aggregator.lasting or isnan(cells[aggregator.cell]):
                 aggregator.write(cells, [number, 0.0])
+
+    def hand_over(self, aggregator: Aggregator, *, is_moved: bool) -> list[CurrentValue]:
+        """Return the series of a gauge or an up-down counter. With `is_moved`, also clear them."""
+        values = []
+        with self.lock, self.known.withdraw():
+            for key, row in [*self.rows.items(), (None, self.state.overflow)]:
+                if row is None or not aggregator.has_observations(row.numbers[aggregator.own]):
+                    continue
+                value = row.numbers[aggregator.at]
+                owner = None if key is None else self._get_owner(key, aggregator)
+                values.append(CurrentValue(key, row.tags, value, _time_of(row, aggregator), owner))
+                if is_moved:
+                    self._reset(row, aggregator)
+        return values
+
+    def take_over(self, aggregator: Aggregator, values: Iterable[CurrentValue]) -> None:
+        """Add the result of `hand_over` to an up-down counter, or to a gauge that isn't newer."""
+        update = updater(aggregator, shared=self.mirror is not None)
+        with self.lock, self.known.withdraw():
+            for key, attributes, value, time, owner in values:
+                row = self.get_overflow_row() if key is None else self.place(key, attributes)
+                is_set = aggregator.has_observations(row.numbers[aggregator.own])
+                if aggregator.definition.instrument == "sum":
+                    update(row.numbers, value, row.cells)
+                elif not is_set and _time_of(row, aggregator) <= time:
+                    row.numbers[aggregator.at] = value
+                    if row.cells is not None:
+                        aggregator.write(row.cells, [value, time])
+                    if key is not None:
+                        self._note_owner(key, [aggregator], owner)
 
     # -- Removing series --------------------------------------------------------------------------
 
@@ -582,7 +626,7 @@ class Table:
             row = self.place(key, attributes)
             self.update(row, values, span, attributes)
             if self._has_gauges:
-                self._note_owner(key, [aggregator for aggregator, _ in usable])
+                self._note_owner(key, [aggregator for aggregator, _ in usable], current_owner())
         for aggregator, value in usable:
             if invalid:
                 self.skip(aggregator.definition.name, INVALID_TAG)
@@ -866,6 +910,14 @@ class Table:
         for aggregator in delta_aggregators:
             self._note_measured(aggregator, rows)
         return rows
+
+
+def _time_of(row: Row, aggregator: Aggregator) -> float:
+    """Return when a shared gauge's series was set or ended, and 0 for any other series."""
+    if row.cells is None or aggregator.definition.instrument != "last_value":
+        return 0.0
+    time: float = row.cells[aggregator.cell + 1]
+    return time
 
 
 def _take_deltas(row: Row, delta_aggregators: Sequence[Aggregator]) -> Row:

@@ -162,6 +162,7 @@ class PipelineBackend(Backend):
     @contextmanager
     def taking_over(self, previous: Backend) -> Iterator[None]:
         if isinstance(previous, PipelineBackend):
+            self._metrics.take_over(previous._metrics)
             previous.pipeline.forward_to(self.pipeline)
         yield
         if self.store is not None:

@@ -92,21 +92,40 @@ class PipelineMetrics:
         if self.libraries is not None:
             self.libraries.observe()
 
+    def take_over(self, previous: PipelineMetrics) -> None:
+        """Continue a replaced bridge's gauges and up-down counters, even if its totals restart."""
+        if self.aggregate is None or previous.aggregate is None:
+            return
+        directory = self._settings.multiprocess_dir
+        is_same_directory = (
+            directory is not None and directory == previous._settings.multiprocess_dir
+        )
+        if self._may_show(previous) and (is_same_directory or self._has_same_series(previous)):
+            self.aggregate.take_over(previous.aggregate)
+
     def _continues(self, previous: PipelineMetrics) -> bool:
-        """Return whether a replaced bridge exports the same series to the same recipient."""
-        old = previous._settings.destinations.get("metrics")
-        new = self._settings.destinations.get("metrics")
+        """Return whether this bridge can record in the tables of a replaced one."""
         return (
-            (is_same_recipient(old, new) if old and new else old is new)
+            self._has_same_series(previous)
             and previous._workers is None  # shared totals continue in their directory
             and self._workers is None
-            and previous.resource.attributes == self.resource.attributes
             and previous._settings.temporality == self._settings.temporality
             and previous._settings.exemplars == self._settings.exemplars
-            # A series may have a tag that the new catalogs declare as sensitive.
-            and sensitive_keys(previous._parts.catalog.documents)
-            >= sensitive_keys(self._parts.catalog.documents)
+            and self._may_show(previous)
         )
+
+    def _has_same_series(self, previous: PipelineMetrics) -> bool:
+        """Return whether a replaced bridge exports the same resource to the same recipient."""
+        old = previous._settings.destinations.get("metrics")
+        new = self._settings.destinations.get("metrics")
+        if previous._settings.resource.attributes != self._settings.resource.attributes:
+            return False
+        return is_same_recipient(old, new) if old and new else old is new
+
+    def _may_show(self, previous: PipelineMetrics) -> bool:
+        """Return whether a replaced bridge's series can't have a tag that is sensitive now."""
+        hidden = sensitive_keys(previous._parts.catalog.documents)
+        return hidden >= sensitive_keys(self._parts.catalog.documents)
 
     def _create_aggregate(self, settings: Settings, continued: Sequence[Aggregate]) -> Aggregate:
         definitions = from_catalog(self._parts.catalog, exponential=settings.exponential_histograms)
