@@ -20,8 +20,10 @@ from typing import Any, Final
 from heliograph.metrics._aggregators import Row
 from heliograph.metrics._series.update_statements import tuple_expression
 
-ARE_LINES_ATOMIC: Final = sys.implementation.name == "cpython" and sys._is_gil_enabled()
-"""Whether the above holds. Otherwise, generated code takes the lock for every update."""
+ARE_LINES_ATOMIC: Final = sys.implementation.name == "cpython" and not sys.abi_info.free_threaded
+"""Whether the above holds. Otherwise, generated code takes the lock for every update.
+
+The state of the GIL wouldn't tell, because a free-threaded build enables it during some imports."""
 
 # Two lookups are faster than building and hashing a pair. Deeper nesting takes too much memory.
 _NESTED_KEY_LENGTH: Final = 2
