@@ -39,6 +39,9 @@ class Queue:
         self._is_down = False
         self._poller.poll()
 
+    def remove(self):
+        self._poller.remove(EVENT)
+
     def fail(self, times=3):
         self._is_down = True
         for _ in range(times):
@@ -123,6 +126,78 @@ def test_gauge_ends_when_a_failure_removes_its_measurement(telemetry):
         queue = Queue(telemetry, on_failure="remove")
         queue.succeed()
         queue.fail(times=1)
+        assert values(aggregate) == {}
+
+
+@pytest.mark.parametrize("unknown", [None, math.nan])
+@pytest.mark.parametrize("emits", [False, True], ids=["returned", "emitted"])
+def test_gauge_ends_while_its_polled_value_is_unknown(telemetry, unknown, emits):
+    ages = iter([60, unknown, 30])
+
+    def measure():
+        result = {"waiting": 9, "oldest": next(ages)}
+        return telemetry.execute(EVENT, result, {"queue": "a"}) if emits else result
+
+    with metrics.Aggregate([WAITING, OLDEST], telemetry=telemetry) as aggregate:
+        queue = Queue(telemetry, measure)
+        queue.succeed()
+        queue.succeed()
+        assert values(aggregate) == {("waiting", "a"): 9}
+        queue.succeed()
+        assert values(aggregate) == {("waiting", "a"): 9, ("oldest", "a"): 30}
+
+
+def test_unknown_value_ends_a_rows_only_gauge(telemetry):
+    results = iter([{"waiting": 9}, {"waiting": None}])
+    with metrics.Aggregate([WAITING], telemetry=telemetry) as aggregate:
+        queue = Queue(telemetry, lambda: next(results))
+        queue.succeed()
+        queue.succeed()
+        assert aggregate.series == 0
+
+
+@pytest.mark.parametrize("result", [None, [], {}])
+def test_gauge_stays_if_a_poll_only_reports_changes(telemetry, result):
+    results = iter([{"waiting": 9}, result])
+    with metrics.Aggregate([WAITING], telemetry=telemetry) as aggregate:
+        queue = Queue(telemetry, lambda: next(results))
+        queue.succeed()
+        queue.succeed()
+        assert values(aggregate) == {("waiting", "a"): 9}
+
+
+def test_unknown_value_ends_no_gauge_unless_both_come_from_a_poll(telemetry):
+    with metrics.Aggregate([WAITING, OLDEST], telemetry=telemetry) as aggregate:
+        telemetry.execute(EVENT, {"oldest": 60}, {"queue": "a"})
+        Queue(telemetry, lambda: {"waiting": 9, "oldest": None}).succeed()
+        telemetry.execute(EVENT, {"waiting": None}, {"queue": "a"})
+        assert values(aggregate) == {("waiting", "a"): 9, ("oldest", "a"): 60}
+
+
+def test_gauges_end_when_their_measurement_is_removed(telemetry):
+    def measure():
+        telemetry.execute("mill.disk", {"free": 7})
+        return {"waiting": 9}
+
+    definitions = [WAITING, POLLS, metrics.gauge("mill.disk.free")]
+    with metrics.Aggregate(definitions, telemetry=telemetry) as aggregate:
+        queue = Queue(telemetry, measure)
+        queue.succeed()
+        queue.remove()
+        assert values(aggregate) == {("polls", "a"): 1}
+
+
+@pytest.mark.parametrize("moment", ["mill.disk", EVENT], ids=["during the call", "after the call"])
+def test_gauges_end_if_their_measurement_is_removed_during_a_run(telemetry, moment):
+    def measure():
+        telemetry.execute("mill.disk", {"free": 7})
+        return {"waiting": 9}
+
+    queue = Queue(telemetry, measure)
+    telemetry.attach("remove", moment, lambda *_: queue.remove())
+    definitions = [WAITING, metrics.gauge("mill.disk.free")]
+    with metrics.Aggregate(definitions, telemetry=telemetry) as aggregate:
+        queue.succeed()
         assert values(aggregate) == {}
 
 

@@ -124,8 +124,12 @@ class Measurement:
         """Count a failed or skipped run, and end the gauges once they are stale."""
         self.consecutive_failures += 1
         if self.consecutive_failures == FAILURES_UNTIL_STALE or self.on_failure == "remove":
-            self.results.end_series()
-            self.last_success.end_series()
+            self.end_gauges()
+
+    def end_gauges(self) -> None:
+        """End the gauge series whose latest value is this measurement's."""
+        self.results.end_series()
+        self.last_success.end_series()
 
     def _to_pair(self, item: object) -> _Pair:
         """Return the measurements and metadata of one event in a result."""

@@ -72,7 +72,8 @@ class Poller:
     is emitted.
 
     After three consecutive failures, the gauge series that a measurement has set end, until it
-    succeeds again. A run that is skipped because a call still hangs counts as a failure.
+    succeeds again. A run that is skipped because a call still hangs counts as a failure. A series
+    also ends when its value is None or not a finite number, but not when a result omits it.
 
     A fork waits up to 2.5 seconds for the runs that are in progress in other threads, because the
     child could never acquire a lock that one of them holds. The poller doesn't run in the child.
@@ -208,7 +209,7 @@ class Poller:
             session.call_in_loop(self._start_task, session, measurement)
 
     def remove(self, name: str | EventHandle) -> None:
-        """Remove a measurement.
+        """Remove a measurement, and end the gauge series that it has set.
 
         A running coroutine is canceled, and the result of a running thread is discarded.
 
@@ -222,6 +223,7 @@ class Poller:
         session = self._session.get()
         if session is not None:
             session.call_in_loop(session.cancel_measurement, removed)
+        removed.end_gauges()
 
     def measurements(self) -> list[MeasurementInfo]:
         """List the measurements in the order they were added."""
@@ -455,9 +457,14 @@ class Poller:
         started = clock.now()
         timeout_ns = measurement.timeout_ns
         gauge_owner = GaugeOwner()
-        with gauge_owner.claiming(measurement.event.name):
-            call = session.start_call(measurement, result_future, run)
-            await clock.wait(None if timeout_ns is None else started + timeout_ns, result_future)
+        deadline = None if timeout_ns is None else started + timeout_ns
+        try:
+            with gauge_owner.claiming(measurement.event.name):
+                call = session.start_call(measurement, result_future, run)
+                await clock.wait(deadline, result_future)
+        finally:
+            if not self._is_registered(measurement):
+                gauge_owner.end_series()
         duration = clock.now() - started
         if not self._is_registered(measurement):
             call.cancel()
@@ -486,6 +493,8 @@ class Poller:
         if failure is None:
             measurement.consecutive_failures = 0
             measurement.last_success = gauge_owner
+            if not self._is_registered(measurement):  # removed while its result was being emitted
+                measurement.end_gauges()
         else:
             self._handle_failure(measurement, failure)
             measurement.count_failure()

@@ -10,6 +10,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
 from copy import copy
 from functools import cached_property
 from itertools import compress
@@ -608,6 +609,10 @@ class Table:
             except Exception:  # noqa: BLE001 - a custom number or mapping may raise anything
                 self.skip(aggregator.definition.name, FAILED)
             values.append(value)
+        if self._owners and None in values and current_owner() is not None:
+            with suppress(Exception):  # from a user's mapping or function; the skip is counted
+                key, _, _ = self.resolve_tags(event, metadata, redaction)
+                self._end_unknown_gauges(key, measurements, values)
         usable = [
             (aggregator, value)
             for aggregator, value in zip(self.aggregators, values, strict=True)
@@ -634,6 +639,18 @@ class Table:
                 aggregator.forward(row, value, measurements)
             except Exception:  # noqa: BLE001 - another library's instrument
                 self.skip(aggregator.definition.name, FAILED)
+
+    def _end_unknown_gauges(
+        self, key: tuple[Any, ...], measurements: Mapping[str, Any], values: Sequence[Number | None]
+    ) -> None:
+        """End a row's owned gauges whose measurement is present, but is None or invalid."""
+        for aggregator, value in zip(self.aggregators, values, strict=True):
+            is_gauge = aggregator.definition.instrument == "last_value"
+            if is_gauge and value is None and aggregator.measurement in measurements:
+                with self.lock:
+                    keys = set() if self._get_owner(key, aggregator) is None else {key}
+                    forward_end = self._end_gauges(aggregator, keys, tombstone=[nan])
+                self._forward_end(aggregator, forward_end)
 
     def _filtered_attributes(self, row: Row) -> Callable[[Any], Mapping[str, TagValue]]:
         """Return a function that maps an exemplar's key to the attributes that `row` lacks."""
