@@ -51,8 +51,8 @@ SAMPLED: Final = int(TraceFlags.SAMPLED)
 RANDOM: Final = int(TraceFlags.RANDOM_TRACE_ID)
 KNOWN_FLAGS: Final = SAMPLED | RANDOM
 UNSET: Final = Status()
-_NO_LIMIT: Final = sys.maxsize  # the application's own provider applies its length limits
 """The default span status."""
+_NO_LIMIT: Final = sys.maxsize  # the application's own provider applies its length limits
 EMPTY_CONTEXT: Final = Context()
 TRACE_FLAGS: Final = tuple(TraceFlags(bits) for bits in range(KNOWN_FLAGS + 1))
 
