@@ -7,6 +7,7 @@ block that it leaves open, and another request without a tenant.
 
 import asyncio
 import json
+import logging
 import sys
 from collections import defaultdict
 from contextlib import closing, suppress
@@ -21,8 +22,9 @@ import django  # noqa: E402 - as above
 import flask  # noqa: E402 - as above
 from django.conf import settings  # noqa: E402 - as above
 from django.core.asgi import get_asgi_application  # noqa: E402 - as above
+from django.core.signals import request_finished  # noqa: E402 - as above
 from django.core.wsgi import get_wsgi_application  # noqa: E402 - as above
-from django.http import StreamingHttpResponse  # noqa: E402 - as above
+from django.http import HttpResponseNotFound, StreamingHttpResponse  # noqa: E402 - as above
 from django.test import AsyncClient  # noqa: E402 - as above
 from django.urls import path  # noqa: E402 - as above
 from fastapi import BackgroundTasks, Depends, FastAPI  # noqa: E402 - as above
@@ -89,6 +91,37 @@ async def run_in_another_task(request, call_next):
     return await call_next(request)
 
 
+failing_app = FastAPI()
+
+
+@failing_app.middleware("http")
+async def log_access(request, call_next):
+    try:
+        return await call_next(request)
+    finally:
+        note(f"fastapi middleware {request.url.path}")
+
+
+@failing_app.exception_handler(Exception)
+async def handle_error(request, error):
+    note("fastapi 500")
+    return Response(status_code=500)
+
+
+@failing_app.get("/{outcome}")
+async def fail_or_respond(outcome: str, tenant: str):
+    earlier = asyncio.create_task(note_in_task("earlier task"))
+    if tenant == "acme":
+        identify(tenant)
+    await earlier
+    if outcome == "error":
+        raise LookupError(tenant)
+
+
+async def note_in_task(step):
+    note(step)
+
+
 async def starlette_view(request):
     identify(request.query_params["tenant"])
     return Response(background=BackgroundTask(note, "starlette background"))
@@ -109,13 +142,32 @@ def flask_view():
     return chunks("flask body")
 
 
+late_app = flask.Flask("late")
+late_app.teardown_appcontext(lambda _: note("flask teardown"))
+
+
+@late_app.get("/")
+def late_view():
+    if flask.request.args["tenant"] == "acme":
+        identify("acme")
+    response = flask.Response()
+    response.call_on_close(lambda: note("flask close"))
+    return response
+
+
+def missing_view(request):
+    if request.GET["tenant"] == "acme":
+        identify("acme")
+    return HttpResponseNotFound()
+
+
 def django_view(request, server):
     identify(request.GET["tenant"])
     note(f"django {server}")
     return StreamingHttpResponse(chunks(f"django {server} body"))
 
 
-urlpatterns = [path("<server>", django_view)]
+urlpatterns = [path("missing", missing_view), path("<server>", django_view)]
 settings.configure(ROOT_URLCONF=__name__, ALLOWED_HOSTS=["*"])
 django.setup()
 
@@ -169,7 +221,18 @@ asyncio.run(request_asgi(OpenTelemetryMiddleware(plain_app), "/"))
 asyncio.run(request_asgi(get_asgi_application(), "/asgi"))
 request_wsgi(get_wsgi_application(), "/wsgi")
 request_wsgi(flask_app, "/")
+asyncio.run(request_asgi(failing_app, "/ok"))
+asyncio.run(request_asgi(failing_app, "/error"))
+request_wsgi(late_app, "/")
+logging.getLogger("django.request").addFilter(lambda _: note("django 404 log"))
+request_finished.connect(lambda **_: note("django finished"), weak=False)
+request_wsgi(get_wsgi_application(), "/missing")
+asyncio.run(request_asgi(get_asgi_application(), "/missing"))
 for name in "acme", "", "":
+    with flask_app.test_request_context(f"/?tenant={name}"):
+        flask_app.preprocess_request()
+        note("flask test context")
+    note("afterward")
     task.apply([name])
     note("afterward")
 sys.stdout.write(json.dumps(seen))

@@ -24,6 +24,12 @@ STEPS = (
     *("fastapi mounted background", "django client"),
     *("starlette background", "asgi background", "flask", "flask body", "celery"),
     *("django asgi", "django asgi body", "django wsgi", "django wsgi body"),
+    "flask test context",
+)
+# These steps also run for the third request, which has no tenant there.
+LATE_STEPS = (
+    *("fastapi middleware /ok", "fastapi middleware /error", "fastapi 500"),
+    *("flask teardown", "flask close"),
 )
 LAST_CHUNK = {"type": "http.response.body"}
 
@@ -44,8 +50,70 @@ def test_tenant_labels_all_of_its_request_and_nothing_else(signals, variables):
 
     seen = json.loads(completed.stdout)
     assert set(seen.pop("afterward")) == {None}
+    assert set(seen.pop("earlier task")) == {None}
+    for step in LATE_STEPS:
+        assert seen.pop(step) == ["acme", None, None, None], step
+    for step in "django 404 log", "django finished":  # over WSGI and ASGI
+        assert seen.pop(step) == ["acme", None, None, None] * 2, step
     assert seen == {step: ["acme", None, None] for step in STEPS}
     assert "did not bind" not in completed.stderr
+
+
+MOUNTED_FLASK = """
+import asyncio
+import heliograph
+from heliograph import otel
+
+otel.configure(auto_instrument=True, exit_timeout=20)
+
+import flask
+from asgiref.wsgi import WsgiToAsgi
+from fastapi import FastAPI
+
+legacy = flask.Flask("legacy")
+
+@legacy.get("/<tenant>")
+def view(tenant):
+    heliograph.bind(tenant=tenant)
+    if tenant == "acme":
+        legacy.test_client().get("/partner").close()
+        assert heliograph.bound() == {"tenant": "acme"}
+    return "sold"
+
+app = FastAPI()
+app.mount("/legacy", WsgiToAsgi(legacy))
+messages = asyncio.Queue()
+messages.put_nowait({"type": "http.request"})
+scope = {"type": "http", "http_version": "1.1", "method": "GET", "path": "/legacy/acme"}
+scope |= {"query_string": b"", "headers": []}
+asyncio.run(app(scope, messages.get, asyncio.Queue().put))
+"""
+
+
+@pytest.mark.thorough
+def test_span_around_a_mounted_wsgi_application_receives_its_fields(receiver):
+    run_script(MOUNTED_FLASK, export_to=receiver)
+
+    tenants = [
+        attribute.value.string_value
+        for span in receiver.accepted("traces")
+        for attribute in span.attributes
+        if attribute.key == "tenant"
+    ]
+    assert tenants == ["partner", "acme", "acme"]
+
+
+def test_span_that_outlasts_its_framework_scope_still_owns_fields():
+    def serve():
+        span = HandledRequest()
+        span.is_held = True
+        span.release()
+        bind(tenant="acme")
+        assert bound() == {"tenant": "acme"}
+        span.end()
+        assert bound() == {}
+
+    contextvars.copy_context().run(serve)
 
 
 async def call(handle, kind="http"):

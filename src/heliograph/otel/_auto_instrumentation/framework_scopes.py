@@ -8,6 +8,7 @@ exclude a URL, or may only have a no-op tracer. A request's span opens another s
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping
+from contextvars import ContextVar
 from functools import partial, wraps
 from typing import Any, Final
 
@@ -15,6 +16,7 @@ from opentelemetry.context import attach, detach, get_current
 
 from heliograph._core.context import (
     Overrides,
+    SavedBindings,
     Scope,
     current_scopes,
     leave_answered_scopes,
@@ -22,6 +24,7 @@ from heliograph._core.context import (
 )
 from heliograph._util.import_hooks import ImportHook
 from heliograph._util.libraries import in_anyio_worker_thread
+from heliograph.otel._auto_instrumentation.http_middleware import join_bindings
 from heliograph.otel._auto_instrumentation.streamed_bodies import ScopedBody, wrap_django_body
 from heliograph.otel._process.hooks import guarded, hook, is_enabled
 from heliograph.otel._recording.handled_request import HandledRequest, find_innermost_request
@@ -32,22 +35,42 @@ _RESPONSE_END_TYPES: Final = (
     "http.response.pathsend",
     "http.response.zerocopysend",
 )
+_TEST_SCOPE_KEY: Final = "heliograph_scope"
+"""The attribute of a Flask test context that holds its scope, or None until it is entered."""
 
 _patched: Final[set[tuple[object, str]]] = set()
+_unclosed_response: Final = ContextVar[tuple[object, SavedBindings] | None](
+    "heliograph_unclosed_response", default=None
+)
+"""Django's latest response and the bindings of its request, until the server closes it."""
 
 
 class _FrameworkScope(Scope):
-    """The scope of a request or task. The span that encloses it, if any, receives its fields."""
+    """The scope of a request or task. The span that encloses it, if any, receives its fields.
 
-    __slots__ = ("_enclosing",)
+    Attributes:
+        connection: The request's ASGI scope or WSGI environment, until the scope ends.
+    """
 
-    def __init__(self) -> None:
+    __slots__ = ("_enclosing", "_held", "connection")
+
+    def __init__(self, connection: Any = None) -> None:
         super().__init__()
+        self.connection = connection
+        self._held: list[HandledRequest] = []
         outer = (scope for scope in current_scopes()[1:] if not scope.is_dispatched())
         self._enclosing = next(outer, None)
 
+    def hold(self, request: HandledRequest) -> None:
+        """Let the fields of a span in this scope last until this scope ends."""
+        request.is_held = True
+        self._held.append(request)
+
     def end(self) -> None:
         """Leave the scope, along with any block or span that the application has left open."""
+        self.connection = None
+        for request in self._held:
+            request.release()
         self.has_ended = True
         self.leave()
 
@@ -75,6 +98,14 @@ def _find_innermost[Kind: Scope](kind: type[Kind]) -> Kind | None:
     return None
 
 
+def hold_request_span(connection: object) -> None:
+    """Keep the fields of a request's new span for the hooks that run after that span has ended."""
+    match current_scopes():
+        case [HandledRequest() as request, _FrameworkScope() as scope, *_]:
+            if scope.connection is connection:
+                scope.hold(request)
+
+
 # -- ASGI ------------------------------------------------------------------------------------------
 
 
@@ -82,18 +113,17 @@ class _AsgiCall(_FrameworkScope):
     """The scope of a call to an ASGI application, which includes its background tasks.
 
     Attributes:
-        connection: The call's ASGI scope, until it returns.
+        is_in_wsgi: Whether the request has been passed on to a mounted WSGI application.
         server_context: The OpenTelemetry context in which the application was called.
     """
 
-    __slots__ = ("_held", "connection", "response_serial", "server_context")
+    __slots__ = ("is_in_wsgi", "response_serial", "server_context")
 
     def __init__(self, connection: object) -> None:
-        super().__init__()
-        self.connection = connection
+        super().__init__(connection)
+        self.is_in_wsgi = False
         self.server_context = get_current()
         self.response_serial = None
-        self._held: list[HandledRequest] = []
 
     def on_response_end(self) -> None:
         """Let the request's fields outlast its span, which is about to end."""
@@ -102,24 +132,26 @@ class _AsgiCall(_FrameworkScope):
         self.response_serial = next_serial()
         for scope in current_scopes():
             if isinstance(scope, HandledRequest) and scope.serial > self.serial:
-                scope.is_held = True
-                self._held.append(scope)
+                self.hold(scope)
 
     def end(self) -> None:
-        self.connection = None
         if self.response_serial is None:
             self.response_serial = next_serial()
-        for request in self._held:
-            request.has_ended = True
         super().end()
+
+
+def _enter_mount() -> None:
+    """Make the span of a mounted application continue the current request."""
+    if (traced := find_innermost_request()) is not None:
+        traced.is_in_mount = True
 
 
 def _scope_asgi(call: Callable[..., Awaitable[None]]) -> Callable[..., Awaitable[None]]:
     async def call_in_scope(self: Any, scope: Any, receive: Any, send: Any) -> None:
         outer = _find_innermost(_AsgiCall)
         is_nested = outer is not None and outer.connection is scope
-        if is_nested and (traced := find_innermost_request()) is not None:
-            traced.is_in_mount = True
+        if is_nested:
+            _enter_mount()
         if is_nested or scope["type"] not in _CONNECTION_TYPES:
             await call(self, scope, receive, send)
             return
@@ -147,7 +179,7 @@ def _scope_asgi(call: Callable[..., Awaitable[None]]) -> Callable[..., Awaitable
 
 def _scope_django_client(call: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
     async def call_in_scope(self: Any, scope: Any) -> Any:
-        request = _FrameworkScope()
+        request = _FrameworkScope(scope)
         try:
             return await call(self, scope)
         finally:
@@ -159,11 +191,25 @@ def _scope_django_client(call: Callable[..., Awaitable[Any]]) -> Callable[..., A
 # -- WSGI ------------------------------------------------------------------------------------------
 
 
+def _enter_wsgi_mount() -> bool:
+    """Return whether a WSGI call continues the current ASGI request, which has a scope already."""
+    outer = _find_innermost(_AsgiCall)
+    if outer is None or outer.connection is None or outer.is_in_wsgi:
+        return False
+    # Starlette's router stores the mount's adapter, such as `WSGIMiddleware` or `WsgiToAsgi`.
+    outer.is_in_wsgi = type(outer.connection.get("endpoint")).__name__.lower().startswith("wsgi")
+    if outer.is_in_wsgi:
+        _enter_mount()
+    return outer.is_in_wsgi
+
+
 def _scope_flask(call: Callable[..., Any]) -> Callable[..., Any]:
     from werkzeug.wsgi import ClosingIterator
 
     def call_in_scope(self: Any, environ: Any, start_response: Any) -> Any:
-        request = _FrameworkScope()
+        if _enter_wsgi_mount():
+            return call(self, environ, start_response)
+        request = _FrameworkScope(environ)
         try:
             body = call(self, environ, start_response)
         except BaseException:
@@ -177,12 +223,53 @@ def _scope_flask(call: Callable[..., Any]) -> Callable[..., Any]:
     return call_in_scope
 
 
+def _scope_flask_tests(create: Callable[..., Any]) -> Callable[..., Any]:
+    """Give `with app.test_request_context():` a scope.
+
+    A context that is only pushed gets none, because workers keep one for all of their jobs.
+    """
+
+    def create_with_scope(*args: Any, **options: Any) -> Any:
+        context = create(*args, **options)
+        with guarded("Binding fields in Flask's test contexts"):
+            _patch(type(context), "__exit__", _end_test_scope)
+            _patch(type(context), "__enter__", _start_test_scope)
+            vars(context)[_TEST_SCOPE_KEY] = None
+        return context
+
+    return create_with_scope
+
+
+def _start_test_scope(enter: Callable[[Any], Any]) -> Callable[[Any], Any]:
+    def enter_and_start(self: Any) -> Any:
+        entered = enter(self)
+        if _TEST_SCOPE_KEY in vars(self) and vars(self)[_TEST_SCOPE_KEY] is None:
+            vars(self)[_TEST_SCOPE_KEY] = _FrameworkScope(self.request.environ)
+        return entered
+
+    return enter_and_start
+
+
+def _end_test_scope(exit_context: Callable[..., Any]) -> Callable[..., Any]:
+    def exit_and_end(self: Any, *exc_info: Any) -> Any:
+        try:
+            return exit_context(self, *exc_info)
+        finally:
+            if (scope := vars(self).pop(_TEST_SCOPE_KEY, None)) is not None:
+                scope.end()
+
+    return exit_and_end
+
+
 def _scope_django(get_response: Callable[..., Any]) -> Callable[..., Any]:
     def get_response_in_scope(self: Any, request: Any) -> Any:
-        scope = _FrameworkScope()
+        if _enter_wsgi_mount():
+            return get_response(self, request)
+        scope = _FrameworkScope(getattr(request, "environ", None))
         is_streamed = False
         try:
             response = get_response(self, request)
+            _unclosed_response.set((response, SavedBindings()))
             if response.streaming and not getattr(response, "is_async", False):
                 with guarded("Binding fields in Django's streamed responses"):
                     is_streamed = wrap_django_body(response, partial(ScopedBody, scope))
@@ -192,6 +279,24 @@ def _scope_django(get_response: Callable[..., Any]) -> Callable[..., Any]:
                 scope.end()
 
     return get_response_in_scope
+
+
+def _scope_django_close(close: Callable[[Any], None]) -> Callable[[Any], None]:
+    """Restore a request's fields for the receivers of `request_finished`."""
+
+    def close_with_bindings(self: Any) -> None:
+        response, bindings = _unclosed_response.get() or (None, None)
+        if bindings is None or response is not self:
+            close(self)
+            return
+        _unclosed_response.set(None)
+        bindings.swap()
+        try:
+            close(self)
+        finally:
+            bindings.swap()
+
+    return close_with_bindings
 
 
 # -- Celery ----------------------------------------------------------------------------------------
@@ -254,6 +359,11 @@ def _patch_asgi(class_name: str) -> Callable[[Any], None]:
     return partial(_patch_method, class_name, "__call__", _scope_asgi)
 
 
+def _patch_flask(module: Any) -> None:
+    _patch_method("Flask", "__call__", _scope_flask, module)
+    _patch_method("Flask", "test_request_context", _scope_flask_tests, module)
+
+
 _import_hook: Final = ImportHook(
     {
         "celery.app.trace": _scope_celery,
@@ -261,13 +371,19 @@ _import_hook: Final = ImportHook(
         "django.core.handlers.base": partial(
             _patch_method, "BaseHandler", "get_response", _scope_django
         ),
+        "django.http.response": partial(
+            _patch_method, "HttpResponseBase", "close", _scope_django_close
+        ),
         "django.test.client": partial(
             _patch_method, "AsyncClientHandler", "__call__", _scope_django_client
         ),
         "fastapi.applications": _patch_asgi("FastAPI"),
-        "flask.app": partial(_patch_method, "Flask", "__call__", _scope_flask),
+        "flask.app": _patch_flask,
         "opentelemetry.instrumentation.asgi": _patch_asgi("OpenTelemetryMiddleware"),
         "starlette.applications": _patch_asgi("Starlette"),
+        "starlette.middleware.base": partial(
+            _patch_method, "BaseHTTPMiddleware", "__call__", join_bindings
+        ),
     }
 )
 

@@ -17,6 +17,7 @@ lazy from asyncio import CancelledError
 
 from opentelemetry.trace import INVALID_SPAN
 
+from heliograph.otel._auto_instrumentation.framework_scopes import hold_request_span
 from heliograph.otel._auto_instrumentation.streamed_bodies import (
     AsyncBody,
     SyncBody,
@@ -50,6 +51,7 @@ def cover_flask_requests(application: Any) -> None:
         # `uninstrument_app` removes this function from the hooks, but not from the signals.
         if _ENVIRON_SPAN_KEY not in flask.request.environ and start_span_once in before:
             start_span()
+            hold_request_span(flask.request.environ)
 
     def trace_body(_sender: object, response: Any, **_: object) -> None:
         body = response.response
@@ -100,6 +102,7 @@ def cover_django_requests() -> None:
         span = request.META.get(span_key)
         if span is None:  # an excluded URL
             return get_response(request)
+        hold_request_span(getattr(request, "scope", request.META))
         try:
             response = get_response(request)
         except BaseException as failure:

@@ -48,7 +48,8 @@ class _Body:
     def _defer_end(self, *_: object, **__: object) -> None:
         del self._span.end
         self._is_end_pending = True
-        if (request := getattr(self._span, "request", None)) is not None:
+        request = getattr(self._span, "request", None)
+        if request is not None and not request.is_held:
             request.leave()
 
     @contextmanager

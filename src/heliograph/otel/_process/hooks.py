@@ -40,10 +40,12 @@ Hooks:
     request_boundaries: Wraps the ASGI and Django instrumentations' middleware, Starlette's
         `RedirectResponse.__call__`, and streamed bodies. Connects to Flask's, Django's and Celery's
         signals, and reorders the Flask instrumentation's hooks. For `bind`, even with
-        `OTEL_SDK_DISABLED`, wraps `FastAPI.__call__`, `Starlette.__call__`, `Flask.__call__`,
-        `ASGIHandler.__call__`, `AsyncClientHandler.__call__`, `BaseHandler.get_response`, and
-        Celery's `trace.send_prerun` and `trace.send_postrun`. If disabled, request spans can be
-        missing, end early, or join an earlier request, and `bind` without `with` needs a span.
+        `OTEL_SDK_DISABLED`, wraps `FastAPI.__call__`, `Starlette.__call__`,
+        `BaseHTTPMiddleware.__call__`, `Flask.__call__`, `Flask.test_request_context` and the `with`
+        methods of its result's class, `ASGIHandler.__call__`, `AsyncClientHandler.__call__`,
+        `BaseHandler.get_response`, `HttpResponseBase.close`, and Celery's `trace.send_prerun` and
+        `trace.send_postrun`. If disabled, request spans can be missing, end early, or join an
+        earlier request, and `bind` without `with` needs a span.
     prometheus_client: Patches prometheus_client's registry and the classes of its metrics. Adds a
         `sys.meta_path` finder until it is imported, and a fork hook that runs in the child.
     live_page: Only the live page installs this hook. Wraps the SDK's `TracerProvider.get_tracer`

@@ -36,7 +36,14 @@ class HandledRequest(Scope):
         is_in_mount: Whether the request has been passed on to a mounted application.
     """
 
-    __slots__ = ("_bound", "_open_overrides", "_outer_context", "is_held", "is_in_mount")
+    __slots__ = (
+        "_bound",
+        "_has_span_ended",
+        "_open_overrides",
+        "_outer_context",
+        "is_held",
+        "is_in_mount",
+    )
 
     def __init__(self, kind: SpanKind = SpanKind.CONSUMER) -> None:
         if kind is SpanKind.SERVER:  # its connection may have an earlier request's context
@@ -44,6 +51,7 @@ class HandledRequest(Scope):
         super().__init__()
         self.is_held = False
         self.is_in_mount = False
+        self._has_span_ended = False
         self._bound: dict[str, Any] = {}
         self._open_overrides: dict[int, Overrides] = {}  # by `id`
         # A strong reference could chain each message to the span of the previous one.
@@ -51,8 +59,15 @@ class HandledRequest(Scope):
 
     def end(self) -> None:
         """End the scope, unless it is held."""
-        if not self.is_held:
+        if self.is_held:
+            self._has_span_ended = True
+        else:
             super().end()
+
+    def release(self) -> None:
+        """Stop holding the scope. It continues if a streamed body keeps its span open."""
+        self.is_held = False
+        self.has_ended |= self._has_span_ended
 
     def bound(self) -> Mapping[str, Any]:
         """Return the fields that were bound in any of the request's contexts.
