@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import pytest
 import trustme
 
+from heliograph.otel._process.lazy_imports import import_lock
 from tests.support.exporting import run_script, running_app
 from tests.support.waiting import wait_until
 
@@ -144,6 +145,66 @@ assert bridge.flush(20)
     assert receiver.accepted("metrics")
 
 
+@pytest.mark.thorough
+def test_configure_imports_urllib3_if_eventlet_has_patched_already(
+    receiver: ScriptedCollector, tmp_path: Path
+) -> None:
+    script = """
+import sys
+import eventlet.patcher
+from heliograph import otel
+
+otel.configure(exit_timeout=0)
+assert "urllib3" in sys.modules
+"""
+    (tmp_path / "eventlet").mkdir()
+    (tmp_path / "eventlet" / "__init__.py").touch()
+    (tmp_path / "eventlet" / "patcher.py").write_text("is_monkey_patched = {'socket'}.__contains__")
+
+    run_script(script, cwd=tmp_path, export_to=receiver)
+
+
+def test_import_lock_is_hidden_from_eventlets_search_for_locks() -> None:
+    # eventlet replaces instances of this class, and follows attributes only through `vars`.
+    assert not isinstance(import_lock, type(threading.RLock()))
+    assert not hasattr(import_lock, "__dict__")
+
+
+INJECTED_CONTEXT = """
+import ssl, sys
+import certifi, urllib3
+import heliograph
+from heliograph import otel
+
+class FileOnlyContext(ssl.SSLContext):
+    def load_verify_locations(self, cafile=None, capath=None, cadata=None):
+        super().load_verify_locations(cafile, capath)
+
+certifi.where = lambda: sys.argv[1]
+bridge = otel.configure()
+# This is what `urllib3.contrib.pyopenssl.inject_into_urllib3` does.
+urllib3.util.ssl_.SSLContext = FileOnlyContext
+urllib3.util.IS_PYOPENSSL = True
+with heliograph.span("shop.order"):
+    pass
+assert bridge.flush(20)
+"""
+
+
+@pytest.mark.thorough
+def test_https_export_works_if_pyopenssl_is_injected(https_collector: HttpsCollector) -> None:
+    run_script(
+        INJECTED_CONTEXT,
+        https_collector.ca_file,
+        cwd=https_collector.ca_file.parent,
+        export_to=https_collector.url,
+        REQUESTS_CA_BUNDLE="",
+        CURL_CA_BUNDLE="",
+    )
+
+    assert b"shop.order" in b"".join(https_collector.bodies)
+
+
 DELETED_BUNDLE = """
 import os, sys
 import certifi
@@ -160,8 +221,17 @@ assert bridge.flush(20)
 
 
 @pytest.mark.thorough
-def test_https_export_needs_no_file_of_the_installation(https_collector: HttpsCollector) -> None:
+@pytest.mark.parametrize("provider", ["", "cloud"])
+def test_https_export_needs_no_file_of_the_installation(
+    https_collector: HttpsCollector, provider: str
+) -> None:
     bundle = https_collector.ca_file
+    metadata = bundle.with_name("cloud_auth-1.dist-info")
+    metadata.mkdir()
+    (metadata / "METADATA").write_text("Metadata-Version: 2.1\nName: cloud-auth\nVersion: 1\n")
+    (metadata / "entry_points.txt").write_text(
+        "[opentelemetry_otlp_credential_provider]\ncloud = requests:Session\n"
+    )
     bundle.write_bytes("# Főtanúsítvány\n".encode() + bundle.read_bytes())
 
     run_script(
@@ -171,6 +241,7 @@ def test_https_export_needs_no_file_of_the_installation(https_collector: HttpsCo
         export_to=https_collector.url,
         REQUESTS_CA_BUNDLE="",
         CURL_CA_BUNDLE="",
+        OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER=provider,
     )
 
     assert b"shop.order" in b"".join(https_collector.bodies)

@@ -19,6 +19,7 @@ import requests
 
 from heliograph.otel._delivery.delivery_policy import Exporter, ExportResult, ExportStatus
 from heliograph.otel._delivery.http_session import SessionClient
+from heliograph.otel._delivery.http_settings import preload_settings
 from heliograph.otel._delivery.http_transport import HttpExporter
 from heliograph.otel._process.lazy_imports import import_lock
 from heliograph.otel._settings.configuration import CREDENTIAL_PROVIDER_GROUP, Destination, Signal
@@ -36,6 +37,8 @@ class AuthenticatedExporter:
         if destination.protocol == "grpc":
             # Imported now, because gRPC's fork hooks have to be registered before ours.
             import_module("heliograph.otel._delivery.grpc_transport")
+        else:
+            preload_settings(destination)
         with suppress(Exception):  # each export tries again, and reports the failure
             _load_provider(destination.credential_provider)
 

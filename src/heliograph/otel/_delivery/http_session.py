@@ -4,12 +4,17 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from contextlib import suppress
 from io import BytesIO
-from typing import Any
+from pathlib import Path
+from tempfile import NamedTemporaryFile
+from typing import IO, Any
 
+import certifi
 import requests
 from urllib3 import HTTPResponse, exceptions
 
+from heliograph.otel._delivery.http_settings import find_trusted_path, read_bundle
 from heliograph.otel._settings.variable_parsing import loopback_host
 lazy from heliograph.otel._settings.configuration import Destination
 
@@ -26,6 +31,10 @@ class SessionClient:
             files = destination.client_certificate_file, destination.client_key_file
             self._options["cert"] = files
         self._direct_host = loopback_host(destination.endpoint)
+        self._uses_certifi = (
+            destination.secure and session.verify is True and not find_trusted_path(destination)
+        )
+        self._bundle_copy: IO[bytes] | None = None
 
     def urlopen(
         self,
@@ -38,6 +47,9 @@ class SessionClient:
         **_: object,
     ) -> HTTPResponse:
         """Send a request through the session, and raise what urllib3 would if that fails."""
+        if self._uses_certifi:
+            with suppress(OSError):  # the request reports it, if it needs the file
+                self._replace_unreadable_bundle()
         try:
             response = self._session.request(
                 method,
@@ -67,6 +79,25 @@ class SessionClient:
             preload_content=False,
         )
 
+    def _replace_unreadable_bundle(self) -> None:
+        """Use a private copy of certifi's file if the installation is no longer readable.
+
+        requests only takes a path, which it checks before every request.
+        """
+        with suppress(OSError), Path(self._options.get("verify") or certifi.where()).open("rb"):
+            return
+        certificates = read_bundle(certifi.where())
+        self._remove_bundle_copy()
+        self._bundle_copy = copy = NamedTemporaryFile(suffix=".pem")  # noqa: SIM115 - see `close`
+        copy.write(certificates.encode())
+        copy.flush()
+        self._options["verify"] = copy.name
+
+    def _remove_bundle_copy(self) -> None:
+        if self._bundle_copy is not None:
+            self._bundle_copy.close()
+
     def close(self) -> None:
         """Close the session's connections."""
+        self._remove_bundle_copy()
         self._session.close()

@@ -19,7 +19,7 @@ from urllib.parse import unquote, urlsplit
 lazy from urllib.request import getproxies
 
 import certifi
-from urllib3 import PoolManager
+from urllib3 import PoolManager, util
 from urllib3.util import parse_url
 lazy from requests.adapters import HTTPAdapter
 lazy from requests.utils import get_environ_proxies, select_proxy
@@ -91,25 +91,37 @@ def create_pool_manager(destination: Destination, proxy: str | None) -> PoolMana
     return manager
 
 
-def _tls_options(destination: Destination) -> dict[str, Any]:
-    trusted = (
+def find_trusted_path(destination: Destination) -> str | None:
+    """Return the path of the CA certificates, or None if certifi's apply."""
+    return (
         destination.certificate_file
         or os.environ.get("REQUESTS_CA_BUNDLE")
         or os.environ.get("CURL_CA_BUNDLE")
+        or None
     )
+
+
+def _tls_options(destination: Destination) -> dict[str, Any]:
     options: dict[str, Any]
-    if trusted:
+    if trusted := find_trusted_path(destination):
         options = {"ca_cert_dir" if Path(trusted).is_dir() else "ca_certs": trusted}
     else:
-        options = {"ca_cert_data": _read_bundle(certifi.where())}
+        options = {"ca_cert_data": read_bundle(certifi.where())}
     if destination.client_certificate_file is not None:
         options["cert_file"] = destination.client_certificate_file
         options["key_file"] = destination.client_key_file
     return options
 
 
+def adapt_to_pyopenssl(connection: Any) -> None:
+    """Pass certifi's file if the application has injected pyOpenSSL, which can't take its text."""
+    if getattr(util, "IS_PYOPENSSL", False) and getattr(connection, "ca_cert_data", None):
+        connection.ca_cert_data = None
+        connection.ca_certs = certifi.where()
+
+
 @lru_cache(maxsize=1)
-def _read_bundle(path: str) -> str:
+def read_bundle(path: str) -> str:
     """Return certifi's certificates. urllib3 would read the file again for each connection."""
     return Path(path).read_text("ascii", errors="ignore")  # only comments have other characters
 

@@ -24,6 +24,7 @@ from heliograph._util.hosts import explain_strict_verification
 from heliograph.otel._delivery.clock_check import check_clock, parse_http_date
 from heliograph.otel._delivery.delivery_policy import OVERSIZED_RESPONSE, ExportResult, ExportStatus
 from heliograph.otel._delivery.http_settings import (
+    adapt_to_pyopenssl,
     basic_auth_header,
     create_pool_manager,
     find_proxy,
@@ -365,6 +366,7 @@ class _ConnectionTracker:
         class Connection(base):  # type: ignore[misc] # depends on the scheme and the proxy
             def connect(self) -> None:
                 connections.register(self)
+                adapt_to_pyopenssl(self)
                 super().connect()
                 connections.raise_if_closed()
 

@@ -66,6 +66,9 @@ def _replace_ssl_context() -> None:
 
 def can_import_urllib3() -> bool:
     """Return False if eventlet may yet patch `ssl`, because it announces that to no one."""
+    patcher: Any = sys.modules.get("eventlet.patcher")
+    if hasattr(patcher, "is_monkey_patched") and patcher.is_monkey_patched("socket"):
+        return True
     return "urllib3" in sys.modules or find_spec("eventlet") is None
 
 

@@ -11,12 +11,34 @@ import logging  # noqa: F401 - registers its fork hook
 from functools import cache
 from importlib.util import find_spec
 from threading import RLock
-from typing import Final
+from typing import Any, Final
 
 from heliograph._util.forks.locks import acquire_before_other_hooks, hold_during_fork
 from heliograph._util.import_errors import Extra
 
-import_lock: Final = RLock()
+
+class _ImportLock:
+    """A reentrant lock in a slot, where eventlet's `monkey_patch` doesn't look for locks.
+
+    Its replacement can't wake another native thread, so the senders' first exports would hang.
+    """
+
+    __slots__ = ("_lock",)
+
+    def __init__(self) -> None:
+        self._lock = RLock()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._lock, name)
+
+    def __enter__(self) -> None:
+        self._lock.acquire()
+
+    def __exit__(self, *_: object) -> None:
+        self._lock.release()
+
+
+import_lock: Final = _ImportLock()
 """Held around a lazy import, so that a fork waits for it.
 
 Otherwise, the child would inherit the module's lock in the locked state, and could never import it.
