@@ -3,8 +3,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Mapping
+from itertools import groupby
 from typing import Any, Final
 
 _SECTIONS: Final = ("fields", "events", "spans", "metrics")
@@ -40,4 +40,6 @@ def _precedence(version: object) -> tuple[list[int], bool, list[tuple[int, int, 
     identifiers = [
         (0, int(part), "") if part.isdecimal() else (1, 0, part) for part in prerelease.split(".")
     ]
-    return [int(number) for number in re.findall(r"\d+", release)], not prerelease, identifiers
+    runs = groupby(release, str.isdecimal)  # `re` would slow down the core's import
+    numbers = [int("".join(digits)) for is_number, digits in runs if is_number]
+    return numbers, not prerelease, identifiers

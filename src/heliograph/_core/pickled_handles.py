@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import lru_cache
-from hashlib import sha256
 from operator import getitem
 from typing import Any, Final
+lazy from hashlib import sha256
 
 from heliograph._argument_checks import SPAN_STAGES
 from heliograph._core import declared_catalogs

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from heliograph._core.declared_catalogs import loaded
+from heliograph._util.preloading import preload
 from heliograph.catalog._discovery.installed_catalogs import builtin_folder
 from heliograph.catalog._model import Document
 lazy from heliograph.catalog._embedding.embedded_catalog import serialize_embedded
@@ -20,6 +21,7 @@ def offer_to_pickles(documents: Iterable[Document]) -> None:
     for document in documents:
         is_embedded = document.file == f"module {document.name}"
         if not is_embedded and Path(document.file).parent != built_in:
+            preload(serialize_embedded)
             loaded[document.name] = cache(partial(_serialize, document))
 
 
