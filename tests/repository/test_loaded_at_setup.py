@@ -12,7 +12,7 @@ import sys
 
 import pytest
 
-from heliograph._tools.generators import standalone
+from heliograph._tools.generators import python, standalone
 from heliograph.catalog import load_text
 from tests.support.exporting import run_script
 from tests.support.scripted_collector import (
@@ -95,6 +95,26 @@ EXPORTING_SETUPS = {
     "auto-instrumentation": CONFIGURE.format(options="auto_instrument=True") + OBSERVABLE,
 }
 MILL = "{catalog: mill, version: 1.0.0, brief: A mill, events: {mill.run: {brief: Run}}}"
+JOB = "{catalog: job, version: 1.0.0, brief: A job, spans: {job.run: {brief: Run}}}"
+STACK_TRACE_SETUPS = {
+    "bridge": "from heliograph import otel; otel.configure('console', catalogs='job.yaml')",
+    "log line": """
+from heliograph.handlers import LogLine
+heliograph.attach("log", "job.run.exception", LogLine(catalog="job.yaml", traceback=True))
+""",
+}
+CONTINUE_IN_CHILD = """
+if os.fork():
+    sys.exit(os.waitstatus_to_exitcode(os.wait()[1]))
+"""
+# `traceback` needs another module to place carets under a line that isn't ASCII.
+FAILING_SPAN = """
+try:
+    with heliograph.span("job.run"):
+        print({}["café"])
+except KeyError:
+    pass
+"""
 EVENTS = ["mail.sent", "job.run.stop", "job.failed.exception"]
 ATTACH = f"""
 from heliograph import handlers
@@ -221,3 +241,57 @@ def test_first_event_of_a_standalone_module_imports_nothing(setup, is_imported_f
 
     assert not imported_modules(completed.stdout)
     assert "mill.run" in completed.stdout + completed.stderr
+
+
+@pytest.mark.parametrize("setup", STACK_TRACE_SETUPS)
+def test_first_stack_trace_of_a_forked_child_imports_nothing(setup, tmp_path):
+    """The child would hang if another thread had been running that import during the fork."""
+    (tmp_path / "job.yaml").write_text(JOB)
+    script = tmp_path / "job.py"
+    steps = [PROLOGUE, STACK_TRACE_SETUPS[setup], CONTINUE_IN_CHILD, BLOCK_IMPORTS, FAILING_SPAN]
+    script.write_text("\n".join(steps), "utf-8")
+
+    completed = run_script(script, cwd=tmp_path)
+
+    assert "imported" not in completed.stdout
+    assert "Traceback (most recent call last)" in completed.stderr
+
+
+def test_first_stack_trace_has_its_frames_without_free_file_descriptors(collector, tmp_path):
+    (tmp_path / "job.yaml").write_text(JOB)
+    script = """
+import contextlib, resource
+from heliograph import otel
+otel.configure(catalogs="job.yaml", exit_timeout=float(sys.argv[1]))
+resource.setrlimit(resource.RLIMIT_NOFILE, (64, 64))
+
+def leak_files(stack):
+    while True:
+        stack.enter_context(open(os.devnull))
+
+with contextlib.suppress(OSError), contextlib.ExitStack() as stack, heliograph.span("job.run"):
+    leak_files(stack)
+"""
+
+    run_script(PROLOGUE + script, str(WAIT_TIMEOUT_S), cwd=tmp_path, export_to=collector)
+
+    assert "in leak_files" in str(collector.accepted("traces") + collector.accepted("logs"))
+
+
+@pytest.mark.parametrize(
+    "setup",
+    ["from heliograph import catalog; catalog.load('mill.yaml')", "import hashlib, mill_events"],
+    ids=["file", "typed module"],
+)
+def test_pickling_a_handle_imports_nothing(setup, tmp_path):
+    (tmp_path / "mill.yaml").write_text(MILL)
+    (tmp_path / "mill_events.py").write_text(python.render(load_text(MILL)), "utf-8")
+    round_trip = """
+handle = heliograph.default().event("mill.run")
+assert pickle.loads(pickle.dumps(handle)) is handle
+"""
+    steps = [PROLOGUE, "import pickle", setup, BLOCK_IMPORTS, round_trip]
+
+    completed = run_script("\n".join(steps), cwd=tmp_path)
+
+    assert not imported_modules(completed.stdout)

@@ -8,13 +8,18 @@ layout of causes and groups are left to `traceback`. The cache keeps no code or 
 
 from __future__ import annotations
 
+import ast  # noqa: F401 - `traceback` would import it to place carets
 import linecache
 import sys
+import unicodedata  # noqa: F401 - the same, for a line that isn't ASCII
 import weakref
+from contextlib import suppress
 from functools import lru_cache
 from traceback import FrameSummary, StackSummary, TracebackException, extract_tb, format_exception
 from types import CodeType, TracebackType
 from typing import Any, Final
+
+from heliograph._util.forks.locks import pause_during_fork
 
 _MAX_CACHED_FRAMES: Final = 4096
 
@@ -123,3 +128,16 @@ def _format_frame(entry: TracebackType, lines: list[str]) -> _Frame:
     line_range = slice(max(0, (frame.lineno or 0) - 1), frame.end_lineno or 0)
     source = lines[line_range]
     return _Frame(frame.filename, frame.lineno, frame.name, text, code, line_range, source)
+
+
+def _load_theme(_timeout_s: float) -> None:
+    """Have `traceback` import its color theme, or wait for the thread that is importing it.
+
+    A child that is forked during that import would hang at its first traceback. Importing the theme
+    during setup would make `configure` about 9% slower, so only a process that forks pays for it.
+    """
+    with suppress(Exception):  # `traceback` tries again
+        format_exception(Exception())
+
+
+pause_during_fork(_load_theme, resume=lambda: None, restart=lambda: None)
