@@ -295,3 +295,22 @@ assert pickle.loads(pickle.dumps(handle)) is handle
     completed = run_script("\n".join(steps), cwd=tmp_path)
 
     assert not imported_modules(completed.stdout)
+
+
+def test_events_of_exit_handlers_are_exported_if_all_imports_are_lazy(collector):
+    script = f"""
+import atexit
+span = heliograph.span
+
+@atexit.register
+def close():
+    with span("job.closed"):
+        pass
+
+from heliograph import otel
+otel.configure(undeclared="export", exit_timeout={WAIT_TIMEOUT_S})
+"""
+
+    run_script(PROLOGUE + script, export_to=collector, PYTHON_LAZY_IMPORTS="all")
+
+    assert [span.name for span in collector.accepted("traces")] == ["job.closed"]
