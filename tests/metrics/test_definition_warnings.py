@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A metric in code that doesn't fit its events logs one warning, and a correct one logs none."""
+"""A metric that doesn't fit its events logs one warning, and a correct one logs none."""
 
 from __future__ import annotations
 
@@ -127,3 +127,54 @@ def test_flush_warns_with_the_providers_of_the_application(caplog, kind):
 
     (message,) = [message for message in caplog.messages if "measurement" in message]
     assert "shop.revenue" in message
+
+
+@pytest.mark.parametrize(
+    ("measurements", "metadata"),
+    [({}, {"regoin": "eu"}), ({"region": "eu"}, {})],
+    ids=["misspelled", "in the measurements"],
+)
+def test_metric_without_any_of_its_tags_warns_once(telemetry, caplog, measurements, metadata):
+    orders = metrics.counter("shop.orders", event=ORDER_EVENT, tags=["region", "error.type"])
+    with metrics.Aggregate([orders], telemetry=telemetry) as aggregate:
+        aggregate.collect()
+        assert not caplog.messages
+        for _ in range(2):
+            telemetry.execute(ORDER_EVENT, measurements, metadata)
+            aggregate.collect()
+
+    (message,) = caplog.messages
+    assert "'region'" in message
+
+
+@pytest.mark.parametrize("temporality", ["cumulative", "delta"])
+def test_optional_tags_do_not_warn_once_one_has_occurred(telemetry, caplog, temporality):
+    orders = metrics.counter("shop.orders", event=ORDER_EVENT, tags=["coupon", "region"])
+    with metrics.Aggregate([orders], telemetry=telemetry) as aggregate:
+        for metadata in {"coupon": "spring"}, {}, {}:
+            telemetry.execute(ORDER_EVENT, {}, metadata)
+            aggregate.collect(temporality)
+
+    assert not caplog.messages
+
+
+@pytest.mark.parametrize(
+    ("schema_url", "fields", "warning_count"),
+    [
+        (None, {"tenant": "acme"}, 1),
+        (None, {}, 0),
+        ("https://heliograph.example/schemas/modboss/0.4.2", {"tenant": "acme"}, 0),
+    ],
+    ids=["bound", "absent", "built in"],
+)
+def test_catalog_metric_warns_if_its_tag_is_only_bound(
+    telemetry, caplog, schema_url, fields, warning_count
+):
+    orders = metrics.counter("shop.orders", event=ORDER_EVENT, tags=["tenant"])
+    declared = replace(orders, scope=metrics.Scope("shop", "0.1.0", schema_url))
+    with metrics.Aggregate([declared], telemetry=telemetry) as aggregate:
+        with heliograph.bind(**fields):
+            telemetry.execute(ORDER_EVENT, {})
+        aggregate.collect()
+
+    assert ["context: local" in message for message in caplog.messages] == [True] * warning_count

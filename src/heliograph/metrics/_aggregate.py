@@ -817,14 +817,13 @@ class Aggregate:
             return dict(self._skipped)
 
     def warn_of_skipped_events(self) -> None:
-        """Log once for each metric in code whose definition doesn't fit its events.
+        """Log once for each metric whose definition doesn't fit its events.
 
         :meta private:
         """
         skipped = self.skipped
         for table in self._tables:
-            if skipped or table.ignored_bound_field:
-                self._warnings.check(table, skipped)
+            self._warnings.check(table, skipped)
 
     def _skip(self, metric: str, reason: str) -> None:
         with self._skipped_lock:

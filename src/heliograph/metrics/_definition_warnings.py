@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Warnings about metrics in code whose definitions don't fit their events.
+"""Warnings about metrics whose definitions don't fit their events.
 
 They quote neither an event's keys nor an exception's message, because both can be personal data.
 """
@@ -10,8 +10,8 @@ from collections.abc import Container
 from typing import Final
 
 from heliograph._util.loss_logger import LossLogger
-from heliograph.metrics._aggregators import FAILED, MISSING
-from heliograph.metrics._definitions import NO_SCOPE
+from heliograph.metrics._aggregators import FAILED, MISSING, Aggregator
+from heliograph.metrics._definitions import NO_SCOPE, Definition, is_built_in
 from heliograph.metrics._series.event_functions import supports_fast_path
 from heliograph.metrics._series.series_table import Table
 
@@ -28,29 +28,59 @@ class DefinitionWarnings:
         """Check a table's metrics, given the names and reasons of the skipped observations."""
         for aggregator in table.aggregators:
             definition = aggregator.definition
-            name = definition.name
-            if definition.scope != NO_SCOPE or name in self._warned:
+            if definition.name in self._warned:
                 continue
-            key = definition.measurement
-            # A counter's measurement is a filter, and so is a function that returns None.
-            is_required = isinstance(key, str) and definition.instrument != "counter"
-            if (name, FAILED) in skipped and not supports_fast_path(table):
-                problem = (
-                    "skips events, because a function of its definition raised an exception. "
-                    "Check its measurement, tags, tag_values, keep and drop"
-                )
-            elif is_required and (name, MISSING) in skipped and not table.has_measured(aggregator):
-                problem = (
-                    "has recorded nothing in this process, because no event has had the "
-                    f"measurement {key!r}. Pass measurement= with a key of the event's measurements"
-                )
-            elif table.ignored_bound_field:
-                problem = (
-                    f"lacks the tag {table.ignored_bound_field!r}, because a metric in code "
-                    "ignores bound fields. Pass it in the event's metadata, or declare the metric "
-                    "in a catalog"
-                )
+            if definition.scope == NO_SCOPE:
+                problem = _find_problem_in_code(table, aggregator, skipped)
             else:
-                continue
-            self._warned.add(name)
-            _log.warning("The metric %s %s.", name, problem)
+                problem = _find_problem_in_catalog(table, definition)
+            if problem is not None:
+                self._warned.add(definition.name)
+                _log.warning("The metric %s %s.", definition.name, problem)
+
+
+def _find_problem_in_code(
+    table: Table, aggregator: Aggregator, skipped: Container[tuple[str, str]]
+) -> str | None:
+    definition = aggregator.definition
+    name = definition.name
+    key = definition.measurement
+    if (name, FAILED) in skipped and not supports_fast_path(table):
+        return (
+            "skips events, because a function of its definition raised an exception. "
+            "Check its measurement, tags, tag_values, keep and drop"
+        )
+    # A counter's measurement is a filter, and so is a function that returns None.
+    is_required = isinstance(key, str) and definition.instrument != "counter"
+    if is_required and (name, MISSING) in skipped and not table.has_measured(aggregator):
+        return (
+            "has recorded nothing in this process, because no event has had the "
+            f"measurement {key!r}. Pass measurement= with a key of the event's measurements, "
+            'such as a span\'s "duration"'
+        )
+    if table.ignored_bound_field:
+        return (
+            f"lacks the tag {table.ignored_bound_field!r}, because a metric in code "
+            "ignores bound fields. Pass it in the event's metadata, or declare the metric "
+            "in a catalog"
+        )
+    if table.has_never_had_tags():
+        keys = ", ".join(repr(tag.key) for tag in definition.tags)
+        return (
+            f"has had none of its tags so far: {keys}. Unless they are optional, check that the "
+            "event's metadata has these keys, and that they aren't sensitive"
+        )
+    return None
+
+
+def _find_problem_in_catalog(table: Table, definition: Definition) -> str | None:
+    tag = table.ignored_bound_field
+    if tag is None or tag in definition.bound:
+        return None
+    # Users can change neither a built-in catalog nor another library's instrument.
+    if is_built_in(definition.scope) or not definition.events:
+        return None
+    return (
+        f"lacks the tag {tag!r}, because it is only bound. Declare that field "
+        "with `context: local`, or pass it in the event's metadata"
+    )

@@ -38,6 +38,11 @@ NO_SCOPE: Final = Scope("heliograph.metrics")
 """The scope of metrics that no catalog declares."""
 
 
+def is_built_in(scope: Scope) -> bool:
+    """Return whether a scope belongs to one of heliograph's own catalogs."""
+    return (scope.schema_url or "").startswith("https://heliograph.example/schemas/")
+
+
 @set_module("heliograph.metrics")
 @dataclass(frozen=True, slots=True, repr=False, eq=False)
 class Tag(FrozenRecord):

@@ -37,7 +37,7 @@ from heliograph import EMPTY, Ok
 from heliograph._core.context import ever_bound
 from heliograph._core.policy import Policy, record
 from heliograph.metrics._aggregators import FAILED, Aggregator
-from heliograph.metrics._definitions import NO_SCOPE, Definition, Tag
+from heliograph.metrics._definitions import Definition, Tag, is_built_in
 from heliograph.metrics._series.known_rows import ARE_LINES_ATOMIC, lookup_expression
 from heliograph.metrics._series.series_table import Table
 from heliograph.metrics._series.update_statements import (
@@ -292,7 +292,7 @@ class HandlerGenerator:
         else:
             is_exact = "False"
         missing = "''"
-        if any(aggregator.definition.scope == NO_SCOPE for aggregator in table.aggregators):
+        if not all(is_built_in(aggregator.definition.scope) for aggregator in table.aggregators):
             note = f"{self.names('note', table.note_missing_tag)}({self.names('key', tag.key)})"
             missing = f"({note} if {self.names('ever_bound', ever_bound)} else '')"
         lines = [f"if not ({is_exact}): {{}} = {missing} if {self._is_missing} else {conversion}"]
