@@ -64,6 +64,16 @@ def changed(old: str, new: str) -> Diff:
     return diff(document(), document(SHOP.replace(old, new)))
 
 
+@pytest.mark.parametrize(("use", "is_breaking"), [("amount", False), ("amount?", True)])
+def test_removing_the_measurement_of_a_counter_only_breaks_if_it_is_optional(use, is_breaking):
+    new = SHOP.replace("[amount, duration]", f"[{use}, duration]")
+    old = new.replace("instrument: counter,", "instrument: counter, measurement: amount,")
+
+    impacts = {change.impact for change in diff(document(old), document(new)).changes}
+
+    assert ("breaking" in impacts) == is_breaking
+
+
 @pytest.mark.parametrize(
     ("attribute", "impact"), [("shop.order", "breaking"), ("shop.other", "additive")]
 )

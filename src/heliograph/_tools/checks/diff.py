@@ -540,11 +540,28 @@ def _diff_metrics(old: Document, new: Document) -> Iterator[CatalogChange]:
     current_names = {event.name: event.alias_of or event.name for event in new.events.values()}
     before = {
         name: replace(
-            metric, events=tuple(current_names.get(event, event) for event in metric.events)
+            _without_unused_measurement(metric, old),
+            events=tuple(current_names.get(event, event) for event in metric.events),
         )
         for name, metric in old.declared_metrics.items()
     }
-    yield from _diff_entries("metrics", before, new.declared_metrics, _METRIC_REMOVED, _diff_metric)
+    after = {
+        name: _without_unused_measurement(metric, new)
+        for name, metric in new.declared_metrics.items()
+    }
+    yield from _diff_entries("metrics", before, after, _METRIC_REMOVED, _diff_metric)
+
+
+def _without_unused_measurement(metric: MetricSpec, document: Document) -> MetricSpec:
+    """Remove a counter's measurement if every event has it, because it then changes no count."""
+    if metric.instrument != "counter" or metric.measurement is None:
+        return metric
+    for name in metric.events:
+        event = document.events.get(name)
+        uses = () if event is None else event.measurements
+        if not any(use.required and use.field == metric.measurement for use in uses):
+            return metric
+    return replace(metric, measurement=None)
 
 
 def _diff_metric(path: str, old: MetricSpec, new: MetricSpec) -> Iterator[CatalogChange]:

@@ -120,7 +120,7 @@ RULES: Final = _collect_rules(
     Rule("field-secret", "info", "A field's name suggests a secret, but it is not sensitive"),
     Rule("field-unused", "warning", "A field is declared and never used"),
     Rule("measurement-unit", "info", "A numeric measurement has no unit"),
-    Rule("metric-counter", "error", "A counter has a measurement, which it ignores"),
+    Rule("metric-counter", "error", "A counter has a measurement, which it doesn't add up"),
     Rule("metric-exceptions", "warning", "A metric with error.type misses a span's exceptions"),
     Rule("metric-name", "error", "A metric name violates OpenTelemetry's naming rules"),
     Rule("metric-collision", "error", "Two different metrics share a name in Prometheus"),
