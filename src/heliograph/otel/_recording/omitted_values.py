@@ -97,7 +97,7 @@ class OmittedValues:
         self._reported_undeclared_count += len(new)
         _log.warning(
             "No catalog declares these values, so they are not exported: %s. Declare them with "
-            "their event, or correct their names.",
+            "their event, or correct their names. An event without a catalog only exports scalars.",
             format_names(new),
         )
 

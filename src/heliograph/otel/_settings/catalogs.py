@@ -415,8 +415,9 @@ def _announce_undeclared(events: Sequence[str], *, is_intended: bool) -> None:
     if undeclared and not is_intended:  # a warning, as the only hint at a forgotten catalog
         _log.warning(
             "No catalog declares %s, so these events are exported without exception messages. "
-            "List your catalog in %s, run `heliograph catalog draft PROGRAM`, or pass "
-            'undeclared="export" or "drop".',
+            "To export the messages, list your catalog in %s, or create one with `heliograph "
+            'catalog draft PROGRAM`. To silence this warning, pass undeclared="export", or "drop" '
+            "to omit the events.",
             format_names([f"{namespace}.*" for namespace in undeclared]),
             CATALOGS_ENV_VAR,
         )
