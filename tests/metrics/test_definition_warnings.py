@@ -130,35 +130,6 @@ def test_flush_warns_with_the_providers_of_the_application(caplog, kind):
 
 
 @pytest.mark.parametrize(
-    ("measurements", "metadata"),
-    [({}, {"regoin": "eu"}), ({"region": "eu"}, {})],
-    ids=["misspelled", "in the measurements"],
-)
-def test_metric_without_any_of_its_tags_warns_once(telemetry, caplog, measurements, metadata):
-    orders = metrics.counter("shop.orders", event=ORDER_EVENT, tags=["region", "error.type"])
-    with metrics.Aggregate([orders], telemetry=telemetry) as aggregate:
-        aggregate.collect()
-        assert not caplog.messages
-        for _ in range(2):
-            telemetry.execute(ORDER_EVENT, measurements, metadata)
-            aggregate.collect()
-
-    (message,) = caplog.messages
-    assert "'region'" in message
-
-
-@pytest.mark.parametrize("temporality", ["cumulative", "delta"])
-def test_optional_tags_do_not_warn_once_one_has_occurred(telemetry, caplog, temporality):
-    orders = metrics.counter("shop.orders", event=ORDER_EVENT, tags=["coupon", "region"])
-    with metrics.Aggregate([orders], telemetry=telemetry) as aggregate:
-        for metadata in {"coupon": "spring"}, {}, {}:
-            telemetry.execute(ORDER_EVENT, {}, metadata)
-            aggregate.collect(temporality)
-
-    assert not caplog.messages
-
-
-@pytest.mark.parametrize(
     ("schema_url", "fields", "warning_count"),
     [
         (None, {"tenant": "acme"}, 1),
@@ -178,3 +149,12 @@ def test_catalog_metric_warns_if_its_tag_is_only_bound(
         aggregate.collect()
 
     assert ["context: local" in message for message in caplog.messages] == [True] * warning_count
+
+
+def test_optional_tag_that_no_event_has_had_does_not_warn(telemetry, caplog):
+    orders = metrics.counter("shop.orders", event=ORDER_EVENT, tags=["coupon"])
+    with metrics.Aggregate([orders], telemetry=telemetry) as aggregate:
+        telemetry.execute(ORDER_EVENT, {})
+        aggregate.collect()
+
+    assert not caplog.messages

@@ -823,7 +823,8 @@ class Aggregate:
         """
         skipped = self.skipped
         for table in self._tables:
-            self._warnings.check(table, skipped)
+            if skipped or table.ignored_bound_field:
+                self._warnings.check(table, skipped)
 
     def _skip(self, metric: str, reason: str) -> None:
         with self._skipped_lock:

@@ -64,12 +64,6 @@ def _find_problem_in_code(
             "ignores bound fields. Pass it in the event's metadata, or declare the metric "
             "in a catalog"
         )
-    if table.has_never_had_tags():
-        keys = ", ".join(repr(tag.key) for tag in definition.tags)
-        return (
-            f"has had none of its tags so far: {keys}. Unless they are optional, check that the "
-            "event's metadata has these keys, and that they aren't sensitive"
-        )
     return None
 
 

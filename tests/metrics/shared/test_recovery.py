@@ -29,14 +29,14 @@ def test_running_out_of_descriptors_does_not_look_like_a_counter_reset(
 ) -> None:
     first = FakeWorker(tmp_path, ORDER_COUNTER)
     second = FakeWorker(tmp_path, ORDER_COUNTER)
-    first.emit(1, country="de")
-    second.emit(1, 1, country="de")
+    first.emit(1)
+    second.emit(1, 1)
 
     with monkeypatch.context() as patch:
         patch.setattr(Path, "read_bytes", fail_with_too_many_files)
         assert first.read() == first.read() == {}
 
-    assert first.read() == {("shop.orders", "de"): 3}
+    assert first.read() == {("shop.orders",): 3}
     (message,) = caplog.messages
     assert "ulimit" in message
 

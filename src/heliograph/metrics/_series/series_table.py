@@ -168,7 +168,6 @@ class Table:
         """Called for each new row, unless the table is shared with other workers."""
         self.ignored_bound_field: str | None = None
         """A tag that an event lacked while a field of that name was bound."""
-        self._has_had_tags = False
         self._owners: dict[tuple[Any, ...], dict[int, GaugeOwner | None]] = {}
         """Who has set the gauges of some rows, by place. These rows aren't `known`, so every update
         is noticed."""
@@ -750,15 +749,6 @@ class Table:
         with self.lock:
             self._note_measured(aggregator, self._all_rows())
             return aggregator.place in self._measured
-
-    def has_never_had_tags(self) -> bool:
-        """Return whether the table has tags and rows, but no call has found a row with a tag."""
-        attributes = {tag.attribute for tag in self.definition.tags}
-        if self._has_had_tags or not attributes:
-            return False
-        rows = self._all_rows()
-        self._has_had_tags = any(not attributes.isdisjoint(row.tags) for row in rows)
-        return bool(rows) and not self._has_had_tags
 
     def _note_measured(self, aggregator: Aggregator, rows: Iterable[Row]) -> None:
         # A shared sum is stored as zero as soon as another metric of its row has a value.
