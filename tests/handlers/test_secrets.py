@@ -273,3 +273,25 @@ def test_bound_container_whose_repr_raises_does_not_fail_the_log_line():
 
     with heliograph.bind(items=[Unprintable()]):
         assert add_context(None, "info", {})["items"] == ["<Unprintable>"]
+
+
+class Permission(StrEnum):
+    READ = "secrets:read"
+
+
+def test_declared_enum_keeps_its_value(telemetry, read_output):
+    with telemetry.span("mill.order", {"session_id": Permission.READ}):
+        pass
+
+    assert "secrets:read" in read_output()
+
+
+def test_declared_bound_enum_keeps_its_value():
+    catalog = load_text(
+        "{catalog: mill, version: 1.0.0, brief: A mill, fields: "
+        "{scope: {type: string, brief: Permission, context: local}}}"
+    )
+
+    masked = RuleCache([catalog]).current().masked({"scope": Permission.READ})
+
+    assert masked["scope"] is Permission.READ

@@ -5,12 +5,14 @@ from __future__ import annotations
 
 import sys
 from dataclasses import replace
+from unittest.mock import Mock
 
 import pytest
 from opentelemetry.sdk.metrics import MeterProvider
 
 import heliograph
 from heliograph import metrics, otel
+from heliograph.metrics._definition_warnings import DefinitionWarnings
 from tests.metrics.support import ORDER_EVENT, FakeWorker
 
 KINDS = [metrics.sum, metrics.gauge, metrics.histogram, metrics.summary]
@@ -156,5 +158,16 @@ def test_optional_tag_that_no_event_has_had_does_not_warn(telemetry, caplog):
     with metrics.Aggregate([orders], telemetry=telemetry) as aggregate:
         telemetry.execute(ORDER_EVENT, {})
         aggregate.collect()
+
+    assert not caplog.messages
+
+
+def test_metric_without_events_does_not_warn_of_a_bound_field(telemetry, caplog):
+    """Such a metric is another library's instrument, which has no catalog to change."""
+    orders = metrics.counter("shop.orders", event=ORDER_EVENT, tags=["tenant"])
+    instrument = replace(orders, events=(), scope=metrics.Scope("library"))
+    table = Mock(aggregators=[Mock(definition=instrument)], ignored_bound_field="tenant")
+
+    DefinitionWarnings().check(table, skipped=())
 
     assert not caplog.messages

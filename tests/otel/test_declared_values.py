@@ -378,7 +378,7 @@ class Position(NamedTuple):
 def test_nested_named_tuples_lose_sensitive_fields_and_url_passwords(application, is_standalone):
     holder = "  holder: {type: string, brief: A name, sensitivity: sensitive}\n"
     catalog = DEPOT.replace("fields:\n", f"fields:\n{holder}")
-    settings = [Account("Leeds", "Ida"), urlsplit(BROKER), Position(1, 2)]
+    settings = [Account("Leeds", "Ida"), urlsplit(BROKER), Position(1, 2), ("password", "rye")]
     if is_standalone:
         module = import_standalone(catalog)
         module.use_providers(*application.providers().values())
@@ -393,4 +393,9 @@ def test_nested_named_tuples_lose_sensitive_fields_and_url_passwords(application
             pass
 
     exported = json.loads(last_span(application).attributes["depot.settings"])
-    assert exported == [{"town": "Leeds", "holder": "***"}, REDACTED_BROKER, [1, 2]]
+    assert exported == [
+        {"town": "Leeds", "holder": "***"},
+        REDACTED_BROKER,
+        [1, 2],
+        ["password", "***"],
+    ]

@@ -11,7 +11,9 @@ import pytest
 
 from heliograph._secret_patterns import json_text
 from heliograph._secret_patterns.scanner import SecretScanner
+from heliograph._secret_patterns.truncation import redacted_sdk_urls
 from heliograph._secret_patterns.urls import redact_url
+from heliograph.catalog._redaction.bound_rules import current_redactor
 from heliograph.catalog._redaction.display_redactor import DisplayRedactor
 from heliograph.catalog._redaction.formatted_lines import mask_rendered_line
 
@@ -165,3 +167,33 @@ def test_search_grows_linearly_up_to_ten_megabytes(name):
 
     assert memory < 10
     assert long_seconds < 40 * short_seconds + 1  # quadratic growth would be a factor of 100
+
+
+def test_token_that_the_sdk_has_truncated_is_masked():
+    text = "sent eyJhbGciOiJIUzI1NiJ9.eyJzdWIiOiJpZGEi"
+
+    assert redacted_sdk_urls({"note": text}, max_length=len(text)) == {"note": "sent ***"}
+
+
+@pytest.mark.usefixtures("disable_gc")
+def test_cyclic_body_is_masked_as_a_whole():
+    body = ["x"]
+    body.append(body)
+
+    assert current_redactor().body(body, max_length=10) == "***"
+
+
+def test_unreadable_message_is_masked_as_a_whole():
+    class Unreadable(dict):
+        def items(self):
+            raise RuntimeError
+
+    assert current_redactor().message(Unreadable(password="rye")) == "***"
+
+
+def test_declared_string_only_loses_url_secrets_if_the_search_is_disabled():
+    scanner = SecretScanner(frozenset(), finds_secrets=False)
+
+    redacted = scanner.declared_text("token=blue at https://ida:rye@mill.example/")
+
+    assert redacted == "token=blue at https://***@mill.example/"
