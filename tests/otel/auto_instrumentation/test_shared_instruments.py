@@ -128,6 +128,17 @@ def test_shared_metrics_match_the_sdk(tmp_path: Path) -> None:
     assert shared.reader.get_metrics_data() is None
 
 
+def test_meter_name_that_is_not_a_string_does_not_raise() -> None:
+    """The SDK accepts it, and `dbapi.wrap_connect` passes on whatever it is given."""
+    service = Service(None)
+    service.meters.instruments.share(service.aggregate)
+
+    service.meter(4711).create_counter("shop.visits").add(2)
+
+    (metric,) = service.aggregate.collect()
+    assert (metric.scope.name, metric.points[0].value) == ("4711", 2)
+
+
 def test_single_process_and_application_reader_match_the_sdk() -> None:
     alone, kept, read = Service(None), Service(None), Service(None)
     own = InMemoryMetricReader()

@@ -52,7 +52,7 @@ def _definition(scope: InstrumentationScope, metric: Metric) -> Definition:
         description=metric.description or "",
         monotonic=getattr(data, "is_monotonic", False),
         exponential=isinstance(data, ExponentialHistogram),
-        scope=Scope(scope.name, scope.version, scope.schema_url),
+        scope=Scope(str(scope.name), scope.version, scope.schema_url),
     )
 
 
