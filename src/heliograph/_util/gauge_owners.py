@@ -27,7 +27,7 @@ _owner: Final[ContextVar[GaugeOwner | None]] = ContextVar("heliograph_gauge_owne
 class GaugeOwner:
     """Owns the gauge series that are set within `claiming`, until something else sets them."""
 
-    is_claiming = False
+    is_claiming: bool = False
 
     @contextmanager
     def claiming(self, event: str) -> Iterator[None]:

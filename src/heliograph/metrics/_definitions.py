@@ -6,7 +6,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, fields
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, Final, Literal  # noqa: TID251 - not for imports
+from typing import TYPE_CHECKING, Any, ClassVar, Final, Literal  # noqa: TID251 - not for imports
 
 from heliograph._util.public_classes import set_module
 from heliograph._util.records import FrozenRecord
@@ -129,8 +129,8 @@ class Definition(FrozenRecord):
     """For a directly recorded metric: attributes that only an earlier release recorded. Shared
     series that have one are not reported, and don't count toward the cardinality limit."""
 
-    __eq__ = object.__eq__
-    __hash__ = object.__hash__
+    __eq__: ClassVar[Callable[..., bool]] = object.__eq__
+    __hash__: ClassVar[Callable[..., int]] = object.__hash__
 
     @property
     def error_type(self) -> bool:

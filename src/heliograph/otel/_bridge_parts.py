@@ -49,14 +49,14 @@ class BridgeParts:
     ) -> None:
         self.catalog = catalog
         self.telemetry = telemetry
-        self.number = next(_bridge_numbers)
+        self.number: int = next(_bridge_numbers)
         """The bridge's sequence number within the process."""
         self.spans: SpanBridge | None = None
         self.logs: LogBridge | None = None
         self.metrics: MeterBridge | Aggregate | None = None
         self.exponential = False
         """Whether histograms use base-2 exponential buckets."""
-        self.defined = DefinedMetrics()
+        self.defined: DefinedMetrics = DefinedMetrics()
         """The metrics that the application has defined in code."""
         self.library_export: LibraryExport | None = None
         """Exports the telemetry of other libraries (auto-instrumentation)."""
@@ -65,7 +65,7 @@ class BridgeParts:
         self.baggage = baggage
         self.demand: Demand | None = None
         """Decides when spans and log records are built, or None if they always are."""
-        self.omitted_values = OmittedValues()
+        self.omitted_values: OmittedValues = OmittedValues()
         self._undeclared_events: UndeclaredEvents | None = None
 
     @classmethod

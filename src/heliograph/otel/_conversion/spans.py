@@ -137,8 +137,8 @@ class OwnTracing:
         self.resource = resource
         self.on_end = on_end
         self.sampler = sampler
-        self.limits = limits or SpanLimits()
-        self.ids = ids or RandomIds()
+        self.limits: SpanLimits = limits or SpanLimits()
+        self.ids: IdGenerator | RandomIds = ids or RandomIds()
         self.processors = processors
         self.demand = demand
 
